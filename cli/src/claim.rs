@@ -51,7 +51,7 @@ impl Claim {
     /// Reads the claim to a directory, if it has one.
     pub(crate) fn of(folder: &NodeDir) -> Result<Option<Self>> {
         let path = folder.path().join(FILE);
-        // The error for a path that is no directory comes from the attempt to create it.
+        // If the path is not a directory, the later attempt to create it reports the error.
         if !folder.path().is_dir() {
             return Ok(None);
         }
@@ -91,28 +91,28 @@ fn network_of(dir: &Path) -> Option<&str> {
     dir.file_name()?.to_str()?.split('@').next()
 }
 
-/// Returns the claimed directories of all machines for the network that has the directory `any`.
+/// Returns every machine's claimed directory for the same network as the directory `any`.
 fn claimed(any: &NodeDir) -> Result<Vec<(NodeDir, Claim)>> {
     let Some(parent) = any.path().parent().filter(|parent| parent.is_dir()) else {
         return Ok(Vec::new());
     };
 
-    let mut found = Vec::new();
+    let mut claims = Vec::new();
     for entry in fs::read_dir(parent).with_context(|| format!("listing {}", parent.display()))? {
         let path = entry?.path();
         // The directory of a removed member has an extension.
         if network_of(&path) == network_of(any.path()) && path.extension().is_none() {
             let folder = NodeDir::at(&path)?;
-            found.extend(Claim::of(&folder)?.map(|claim| (folder, claim)));
+            claims.extend(Claim::of(&folder)?.map(|claim| (folder, claim)));
         }
     }
 
-    found.sort_by(|(left, _), (right, _)| left.path().cmp(right.path()));
-    Ok(found)
+    claims.sort_by(|(left, _), (right, _)| left.path().cmp(right.path()));
+    Ok(claims)
 }
 
-/// Returns this machine's directory of the network whose default directory is `usual`, or else
-/// `usual`.
+/// Returns this machine's directory for the network, or the network's default directory `usual` if
+/// this machine has claimed none.
 pub(crate) fn own_or(usual: NodeDir) -> Result<NodeDir> {
     Ok(claimed(&usual)?
         .into_iter()
@@ -178,7 +178,7 @@ fn explain_new(folder: &NodeDir, others: &[(NodeDir, Claim)]) -> Finding {
     }
 }
 
-/// Claims a directory unless it has a claim, and returns the claim that holds.
+/// Claims a directory unless it is already claimed. Returns the new or the existing claim.
 fn create(folder: &NodeDir, invitation: Option<PublicKey>) -> Result<Claim> {
     if let Some(claim) = Claim::of(folder)? {
         return Ok(claim);
@@ -219,8 +219,8 @@ pub(crate) fn check(folder: &NodeDir) -> Result<()> {
 }
 
 /// Returns whether a service should start the node in `folder`. Every machine that shares a home
-/// directory starts all services in it, so a service takes over a node only if no second machine
-/// has joined its network from there.
+/// directory starts all services in it. A service therefore takes over another machine's node only
+/// if that is the network's only node in this home directory.
 pub(crate) fn is_served_here(folder: &NodeDir) -> Result<bool> {
     let foreign = Claim::of(folder)?.filter(|claim| !claim.machine.is_this());
     let Some(claim) = foreign else {
@@ -229,13 +229,13 @@ pub(crate) fn is_served_here(folder: &NodeDir) -> Result<bool> {
     Ok(claim.is_transferable(folder) && claimed(folder)?.len() <= 1)
 }
 
-/// Makes a directory this machine's, or fails like [`check`]. The finding reports a change of
-/// machine.
+/// Claims a directory for this machine, or fails like [`check`]. Returns a warning if the node last
+/// ran on another machine.
 pub(crate) fn take(folder: &NodeDir, invitation: Option<PublicKey>) -> Result<Option<Finding>> {
     let before = create(folder, invitation)?;
     check(folder)?;
 
-    // The identifiers change over time, so keep them current.
+    // A machine's identifiers can change, so update the stored ones.
     let claim = Claim::new(folder, invitation.or(before.invitation));
     if claim != before {
         replace(

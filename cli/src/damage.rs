@@ -25,7 +25,8 @@ const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
     let is_foreign = Claim::of(folder).is_ok() && claim::check(folder).is_err();
     let dir = folder.path();
-    // Newer data would look damaged, so it is refused first.
+    // `inspect` refuses a newer data format. It must come first, because a repair would take such
+    // data for damage.
     if is_foreign || (data_format::inspect(dir)? == State::Current && !folder.has_spare_copies()) {
         return Ok(());
     }
@@ -36,13 +37,14 @@ pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
     };
     let state = data_format::inspect(dir)?;
 
-    // A migration needs intact files. Once it has begun, they must not be compared with their old
-    // copies.
+    // Repair the files before a migration, which needs them intact. Skip this if a migration was
+    // interrupted, because the spare copies may still have the old format.
     if state != State::Interrupted && folder.has_spare_copies() {
         repair_files(dir)?;
     }
 
-    // Otherwise the node repairs its store when it starts.
+    // Opening the store repairs it, which a migration needs. Without a migration, the node does
+    // that when it starts.
     if matches!(state, State::Older { .. }) {
         drop(Store::open(dir)?);
     }

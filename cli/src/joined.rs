@@ -26,12 +26,13 @@ use crate::machine::Machine;
 use crate::node_dir::NodeDir;
 use crate::output::note;
 
-/// The directory of the records. The dot keeps it apart from the directories of networks.
+/// The directory of the records. A network's name cannot contain a dot, so no network's directory
+/// has this name.
 const RECORDS: &str = "joined.d";
 /// Maximum number of recorded permanent nodes of one machine besides the newest.
 const EARLIER_MAX: usize = 96;
-/// The same for the temporary nodes of all machines. The machine of a killed one may never return
-/// to delete its record.
+/// Maximum number of recorded temporary nodes, over all machines. The machine of a killed node may
+/// never return to delete its record.
 const TEMPORARY_MAX: usize = 256;
 
 /// The record of one node. Each has its own file, so that machines that share a home directory need
@@ -98,8 +99,8 @@ impl Record {
         self.machine.as_ref().is_none_or(Machine::is_this)
     }
 
-    /// Returns whether the node's directory is this machine's or may become so. An error shows when
-    /// the node starts.
+    /// Returns whether this machine owns the node's directory or could take it over. An unreadable
+    /// claim is ignored here, and reported when the node starts.
     fn is_within_reach(&self) -> bool {
         let folder = &self.node.folder;
         match Claim::of(folder) {
@@ -108,7 +109,7 @@ impl Record {
         }
     }
 
-    /// Returns whether this record is of no use once this machine has started `node`.
+    /// Returns whether this record is obsolete once this machine has started `node`.
     fn is_replaced_by(&self, node: &JoinedNode) -> bool {
         let has_same_dir = self.node.folder.path() == node.folder.path();
         if self.is_own() {
@@ -116,7 +117,8 @@ impl Record {
             has_same_dir
                 || (self.node.api == node.api && (self.node.is_temporary || !node.is_temporary))
         } else {
-            // Elsewhere, the same path may be a local directory of each machine.
+            // Another machine's record is replaced only in the shared data directory. Outside it,
+            // the same path may be a different, local directory on each machine.
             has_same_dir && data_home().is_ok_and(|home| node.folder.path().starts_with(home))
         }
     }
@@ -221,8 +223,8 @@ impl JoinedNode {
             .map(|record| record.node);
         let (temporary, permanent): (Vec<_>, Vec<_>) = nodes.partition(|node| node.is_temporary);
 
-        // Tasks end with the node that holds them, so a temporary node does not displace a running
-        // one.
+        // Prefer a running permanent node as the default, because a temporary node's tasks end when
+        // it stops.
         let is_running = permanent
             .first()
             .is_some_and(|node| node.folder.holder().is_some());

@@ -37,6 +37,7 @@ mod render;
 mod say;
 mod screen;
 mod session;
+mod shell;
 mod signal;
 mod spreadsheet;
 mod time_zone;
@@ -256,7 +257,8 @@ fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyho
     }
 
     let mut session = session.with_mode(mode);
-    // Work can wait. A diagnosis or a freeze cannot.
+    // Commands that submit work wait for a starting node. Others, such as `doctor` and `freeze`,
+    // must not be delayed.
     session.waits_for_start = matches!(
         command,
         Command::Run(_)

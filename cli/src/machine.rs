@@ -1,8 +1,9 @@
 //! Machine fingerprints, which tell apart the machines that share a home directory.
 //!
 //! No single identifier is enough: machines are renamed, images are cloned with their machine id,
-//! and diskless machines get a new one at each boot. Within one boot the kernel decides. Across
-//! boots, two of three identifiers must agree.
+//! and diskless machines get a new one at each boot. Within one boot, the boot id and the network
+//! namespace identify the machine. Across boots, two of three identifiers must agree: name, machine
+//! id and MAC addresses.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -58,7 +59,8 @@ impl Machine {
     }
 
     fn matches(&self, other: &Self) -> bool {
-        // This is macOS, where the name follows DHCP, even while a node runs.
+        // macOS provides only the name, which changes with DHCP even while a node runs. So treat
+        // all such fingerprints as equal.
         if self.has_only_a_name() && other.has_only_a_name() {
             return true;
         }

@@ -148,11 +148,11 @@ impl NodeDir {
     /// has already saved that file.
     pub(crate) fn settings(&self, network: &NetworkFile) -> Result<Layers> {
         let config = self.config_file();
-        let mut brought = network.settings();
+        let mut from_network = network.settings();
         if config.exists() && self.network()?.as_ref() == Some(network) {
-            brought.clear();
+            from_network.clear();
         }
-        Ok(self.written()?.text(&config, &compose(&brought)?)?)
+        Ok(self.written()?.text(&config, &compose(&from_network)?)?)
     }
 
     /// Moves the node to free ports if the ones that were chosen for it are in use, e.g. by another
@@ -180,8 +180,8 @@ impl NodeDir {
         };
 
         let mut moved = Vec::new();
-        // An announced address leads to the saved port, for example through a router's port
-        // forwarding.
+        // Keep the saved port if the node announces an address, which may lead to that port through
+        // a router's port forwarding.
         if may_move("p2p.listen")
             && (own.p2p.announce.is_empty() || !file.exists())
             && let (Some(usual), Some(first)) = (
@@ -262,15 +262,15 @@ fn other_port(usual: SocketAddr, own: SocketAddr) -> Option<SocketAddr> {
         (usual.port()..usual.port().saturating_add(PORTS))
             .map(|port| SocketAddr::new(usual.ip(), port))
     };
-    if !range().any(|socket| socket == own) || claim(own) {
+    if !range().any(|socket| socket == own) || try_reserve_port(own) {
         return None;
     }
-    range().find(|socket| claim(*socket))
+    range().find(|socket| try_reserve_port(*socket))
 }
 
 /// Returns whether a TCP port is free, and if so, keeps other nodes from choosing it before this
 /// one listens. The lock is a UDP socket with the same number, which stays open until the process
 /// ends.
-fn claim(socket: SocketAddr) -> bool {
+fn try_reserve_port(socket: SocketAddr) -> bool {
     TcpListener::bind(socket).is_ok() && UdpSocket::bind(socket).map(std::mem::forget).is_ok()
 }

@@ -20,7 +20,8 @@ const HISTORY_MIN_MS: u64 = 2_000;
 pub(crate) struct Progress {
     unit: Unit,
     total: u64,
-    /// What was done before this command, such as the start of a download that it resumes.
+    /// The amount that was done before this command started, such as the first part of a resumed
+    /// download.
     initial: u64,
     started: TimeMs,
     /// What was done at the last line or drawing.
@@ -44,8 +45,8 @@ pub(crate) fn bar(done: u64, total: u64) -> String {
     "━".repeat(filled as usize) + &"╌".repeat((BAR_COLUMNS - filled) as usize)
 }
 
-/// Words an estimate, without more precision than it has: `about 4 min left`. The dashboard rounds
-/// in the same way.
+/// Formats an estimate, rounded up to whole seconds or minutes: `about 4 min left`. The dashboard
+/// rounds in the same way.
 pub(crate) fn time_left(remaining_ms: u64) -> String {
     let step_ms = if remaining_ms < 60_000 { 1_000 } else { 60_000 };
     format!(
@@ -102,7 +103,7 @@ impl Progress {
         let done = done.min(self.total);
         let now = monotonic();
         if !io::stderr().is_terminal() {
-            if self.has_passed_a_tenth(done) {
+            if self.advance_to_next_tenth(done) {
                 note(self.describe(done, now.since_ms(self.started)));
             }
         } else if self
@@ -125,7 +126,7 @@ impl Progress {
         }
     }
 
-    fn has_passed_a_tenth(&mut self, done: u64) -> bool {
+    fn advance_to_next_tenth(&mut self, done: u64) -> bool {
         // Short work needs no lines in a log.
         let step_min = match self.unit {
             Unit::Bytes => 64 << 20,
@@ -175,7 +176,7 @@ mod tests {
         let polled_mib = (0..=5_120_u64).chain([0, 5_120]);
         assert_eq!(
             polled_mib
-                .filter(|mib| progress.has_passed_a_tenth(mib << 20))
+                .filter(|mib| progress.advance_to_next_tenth(mib << 20))
                 .count(),
             10
         );

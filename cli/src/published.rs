@@ -46,8 +46,8 @@ impl Published {
             return Ok(Some(program));
         }
 
-        // After a handover, a stranger's agent must not inherit the callers of the founder's
-        // program.
+        // The founder may no longer be an operator. Fail in that case, so that calls to the
+        // founder's program do not go to a stranger's agent with the same name.
         for key in client.genesis()?.operators.keys {
             let founder = KeyPolicy::single(key).account();
             if Self::newest(client, &query(name, Some(founder)))?.is_some() {
@@ -146,14 +146,14 @@ impl Published {
             .with_context(invalid)?;
 
         if row.pin.is_none() {
-            self.keep(client)?;
+            self.pin(client)?;
         }
         Ok(module)
     }
 
     /// Pins the directory in place of its earlier versions. The program then runs here, and other
     /// nodes can fetch it, while its publisher is offline.
-    fn keep(&self, client: &ApiClient) -> Result<(), ClientError> {
+    fn pin(&self, client: &ApiClient) -> Result<(), ClientError> {
         let name = format!("{}@{}", self.name, self.publisher);
         let pin = BlobPin {
             name,

@@ -14,8 +14,8 @@ pub type MemberId = u64;
 pub struct StoreId(pub [u8; 8]);
 
 impl From<[u8; 32]> for StoreId {
-    /// Shortens the id on the ledger, because every Raft heartbeat and its answer carry it. The id
-    /// is public, so it only has to rule out accidents.
+    /// Truncates the id from the ledger to 8 bytes, because every Raft heartbeat and its response
+    /// carry it. The id is public, so it only has to detect accidents, not attacks.
     fn from([a, b, c, d, e, f, g, h, ..]: [u8; 32]) -> Self {
         Self([a, b, c, d, e, f, g, h])
     }

@@ -17,7 +17,8 @@ use crate::validator_set_change::{
 #[derive(Debug, Clone)]
 pub struct Authority {
     context: ChainContext,
-    /// A member recovers a private mesh, and the operators restart a public network.
+    /// Decides who may force a validator-set change: a surviving member in a private mesh, or the
+    /// operators on a public network.
     kind: NetworkKind,
     epoch: Epoch,
     round: Round,
@@ -336,8 +337,8 @@ impl Authority {
     /// beyond the threshold. Otherwise anyone could alter a proof by appending invalid signatures
     /// (malleability).
     ///
-    /// Operators can remove validators, but cannot seat any. Replaced operators, who can still
-    /// prove their office at an old block, therefore cannot certify a branch of their own. A sole
+    /// Operators can remove validators, but cannot add any. So former operators, who can still
+    /// prove that they held office at an old block, cannot certify a branch of their own. A sole
     /// authority may replace its own validator key, which gives it no new power.
     fn check_operators(&self, signed: &SignedRestartTerms) -> Result<(), ValidatorSetChangeError> {
         if self.kind.is_membership_closed() {
@@ -370,13 +371,14 @@ impl Authority {
 
         let message = signed.terms.signing_hash();
         let mut last = None;
-        for one in &signed.signatures {
-            let ascends = last.is_none_or(|last| last < one.key);
-            let known = operators.keys.contains(&one.key);
-            if !ascends || !known || !verify(&one.key, message.as_bytes(), &one.signature) {
-                return Err(ValidatorSetChangeError::Signature(one.key));
+        for keyed in &signed.signatures {
+            let ascends = last.is_none_or(|last| last < keyed.key);
+            let is_operator = operators.keys.contains(&keyed.key);
+            if !ascends || !is_operator || !verify(&keyed.key, message.as_bytes(), &keyed.signature)
+            {
+                return Err(ValidatorSetChangeError::Signature(keyed.key));
             }
-            last = Some(one.key);
+            last = Some(keyed.key);
         }
         Ok(())
     }

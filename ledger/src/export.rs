@@ -226,8 +226,8 @@ fn entry(line: &str) -> Result<Entry, LineError> {
     let key = hex::decode(&read.key).map_err(|error| LineError::Key {
         reason: error.to_string(),
     })?;
-    let is_beside = key.starts_with(keyspace::BLOCK_PEAKS) && key != keyspace::BLOCK_PEAKS;
-    if is_beside || !DOMAINS.iter().any(|domain| key.starts_with(domain)) {
+    let is_stray_peaks_key = key.starts_with(keyspace::BLOCK_PEAKS) && key != keyspace::BLOCK_PEAKS;
+    if is_stray_peaks_key || !DOMAINS.iter().any(|domain| key.starts_with(domain)) {
         return Err(LineError::KeyOutOfRange);
     }
 

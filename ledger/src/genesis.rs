@@ -270,11 +270,11 @@ impl Genesis {
         put(keyspace::CONTEXT.to_vec(), encode(&self.context()));
         put(keyspace::EPOCH.to_vec(), encode(&Epoch(0)));
         put(keyspace::VALIDATORS.to_vec(), encode(&self.validators));
-        let first = EpochRecord {
+        let first_epoch = EpochRecord {
             validators: self.validators.clone(),
             ended: None,
         };
-        put(EpochRecord::key(Epoch(0)), encode(&first));
+        put(EpochRecord::key(Epoch(0)), encode(&first_epoch));
         put(keyspace::OPERATORS.to_vec(), encode(&self.operators));
         put(keyspace::PARAMETERS.to_vec(), encode(&self.parameters));
         put(keyspace::REGIONS.to_vec(), encode(&self.regions));

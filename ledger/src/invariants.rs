@@ -48,7 +48,7 @@ type Amounts = [u128; 5];
 
 /// Checks supply conservation using only the running totals.
 pub fn check_totals(state: &dyn StateRead) -> Result<(), InvariantViolation> {
-    conserved(&query::totals(state)?)
+    check_conserved(&query::totals(state)?)
 }
 
 /// Checks the running totals against a full scan of the records. Intended for tests, simulation,
@@ -67,7 +67,7 @@ pub fn check(state: &dyn StateRead) -> Result<(), InvariantViolation> {
     for ((what, found), expected) in PLACES
         .into_iter()
         .zip(sums)
-        .zip(places(&query::totals(state)?))
+        .zip(category_totals(&query::totals(state)?))
     {
         if found != expected {
             return Err(InvariantViolation::Sum {
@@ -151,7 +151,7 @@ pub fn check_step(before: &dyn StateRead, changes: &ChangeSet) -> Result<(), Inv
         }
         _ => old,
     };
-    conserved(&new)?;
+    check_conserved(&new)?;
     compare([&old, &new], moved(before, changes)?)
 }
 
@@ -164,10 +164,10 @@ pub(crate) fn check_block(
     [free, bonded]: [i128; 2],
     others: &ChangeSet,
 ) -> Result<(), InvariantViolation> {
-    conserved(closing)?;
-    let [own_free, own_bonded, locked, deposits, dividends] = moved(before, others)?;
-    let free = free.saturating_add(own_free);
-    let bonded = bonded.saturating_add(own_bonded);
+    check_conserved(closing)?;
+    let [records_free, records_bonded, locked, deposits, dividends] = moved(before, others)?;
+    let free = free.saturating_add(records_free);
+    let bonded = bonded.saturating_add(records_bonded);
     compare(
         [opening, closing],
         [free, bonded, locked, deposits, dividends],
@@ -201,8 +201,8 @@ fn compare([old, new]: [&Totals; 2], moved: [i128; 5]) -> Result<(), InvariantVi
     for (((what, found), was), is) in PLACES
         .into_iter()
         .zip(moved)
-        .zip(places(old))
-        .zip(places(new))
+        .zip(category_totals(old))
+        .zip(category_totals(new))
     {
         let expected = difference(was, is);
         if found != expected {
@@ -216,7 +216,7 @@ fn compare([old, new]: [&Totals; 2], moved: [i128; 5]) -> Result<(), InvariantVi
     Ok(())
 }
 
-fn conserved(totals: &Totals) -> Result<(), InvariantViolation> {
+fn check_conserved(totals: &Totals) -> Result<(), InvariantViolation> {
     if totals.is_conserved() {
         Ok(())
     } else {
@@ -225,7 +225,7 @@ fn conserved(totals: &Totals) -> Result<(), InvariantViolation> {
 }
 
 /// Returns the running total of each category.
-fn places(totals: &Totals) -> Amounts {
+fn category_totals(totals: &Totals) -> Amounts {
     [
         totals.balances,
         totals.stakes,

@@ -34,12 +34,12 @@ struct Generations {
 impl Generations {
     fn get(&mut self, key: &PublicKey) -> Option<EdwardsPoint> {
         if let Some(point) = self.old.remove(key) {
-            self.keep(*key, point);
+            self.insert(*key, point);
         }
         self.young.get(key).or_else(|| self.old.get(key)).copied()
     }
 
-    fn keep(&mut self, key: PublicKey, point: EdwardsPoint) {
+    fn insert(&mut self, key: PublicKey, point: EdwardsPoint) {
         self.young.insert(key, point);
         if self.young.len() >= MAX_CACHED_KEYS >> 1 {
             self.old = std::mem::take(&mut self.young);
@@ -85,7 +85,7 @@ impl KeyPointCache {
             let Some(s) = Option::<Scalar>::from(Scalar::from_canonical_bytes(s)) else {
                 return false;
             };
-            let Some(own) = keys.get_mut(key) else {
+            let Some(term) = keys.get_mut(key) else {
                 return false;
             };
 
@@ -94,17 +94,17 @@ impl KeyPointCache {
                 .chain_update(key.0)
                 .chain_update(message)
                 .finalize();
-            let factor = next(&mut factors);
-            own.coefficient += factor * Scalar::from_bytes_mod_order_wide(&challenge.into());
+            let factor = next_factor(&mut factors);
+            term.coefficient += factor * Scalar::from_bytes_mod_order_wide(&challenge.into());
             base -= factor * s;
             scalars.push(factor);
             points.push(point);
         }
 
         // Each distinct key contributes one term, however many items it has signed.
-        for own in keys.values() {
-            scalars.push(own.coefficient);
-            points.push(own.point);
+        for term in keys.values() {
+            scalars.push(term.coefficient);
+            points.push(term.point);
         }
         scalars.push(base);
         points.push(ED25519_BASEPOINT_POINT);
@@ -120,11 +120,11 @@ impl KeyPointCache {
         items: &[(PublicKey, &[u8], Signature)],
     ) -> Option<BTreeMap<PublicKey, KeyTerm>> {
         let mut keys = BTreeMap::new();
-        let mut unknown = Vec::new();
+        let mut uncached = Vec::new();
         {
-            let mut known = self.0.lock();
+            let mut cache = self.0.lock();
             for (key, ..) in items {
-                match known.get(key) {
+                match cache.get(key) {
                     Some(point) => drop(keys.insert(
                         *key,
                         KeyTerm {
@@ -132,22 +132,22 @@ impl KeyPointCache {
                             coefficient: Scalar::ZERO,
                         },
                     )),
-                    None => unknown.push(*key),
+                    None => uncached.push(*key),
                 }
             }
         }
 
         // Decompression is slow, so it runs without the lock.
-        unknown.sort_unstable();
-        unknown.dedup();
-        let mut found = Vec::with_capacity(unknown.len());
-        for key in unknown {
-            found.push((key, CompressedEdwardsY(key.0).decompress()?));
+        uncached.sort_unstable();
+        uncached.dedup();
+        let mut decompressed = Vec::with_capacity(uncached.len());
+        for key in uncached {
+            decompressed.push((key, CompressedEdwardsY(key.0).decompress()?));
         }
 
-        let mut known = self.0.lock();
-        for (key, point) in found {
-            known.keep(key, point);
+        let mut cache = self.0.lock();
+        for (key, point) in decompressed {
+            cache.insert(key, point);
             keys.insert(
                 key,
                 KeyTerm {
@@ -183,7 +183,7 @@ fn factors(items: &[(PublicKey, &[u8], Signature)]) -> blake3::OutputReader {
         .finalize_xof()
 }
 
-fn next(factors: &mut blake3::OutputReader) -> Scalar {
+fn next_factor(factors: &mut blake3::OutputReader) -> Scalar {
     let mut bytes = [0; 16];
     factors.fill(&mut bytes);
     Scalar::from(u128::from_le_bytes(bytes))
@@ -293,7 +293,7 @@ mod tests {
             let mut other = [2; 32];
             other[..8].copy_from_slice(&n.to_le_bytes());
             let mut held = remembered.0.lock();
-            held.keep(PublicKey(other), point);
+            held.insert(PublicKey(other), point);
             drop(held);
             if n % 1_000 == 0 {
                 assert!(remembered.verify_batch(&[often]));

@@ -152,7 +152,8 @@ impl MemberRecovery {
         if tip.height < self.terms.base.height {
             return Ok(true);
         }
-        let is_tip = |kept: &BlockResult| (kept.height, kept.block) == (tip.height, tip.block);
+        let is_tip =
+            |result: &BlockResult| (result.height, result.block) == (tip.height, tip.block);
         let keeps_tip =
             is_tip(&BlockResult::of(&self.terms.base)) || self.terms.retained.iter().any(is_tip);
         Ok(keeps_tip

@@ -110,7 +110,7 @@ impl MovementLog {
         }
     }
 
-    /// Records a change of a balance. A payment of nothing is left out.
+    /// Records a change of a balance. A change of zero is omitted, except for slashing.
     pub(crate) fn record(&mut self, id: &AccountId, reason: Reason, before: Uftns, after: Uftns) {
         if before != after || reason == Reason::Slashed {
             self.movements.push(Movement {

@@ -4,10 +4,10 @@
 //! a restart carries a Merkle proof of the operators after its base block, which the old validators
 //! certified.
 //!
-//! Replaced operators can still prove their office at an old block. A restart cannot seat a
-//! validator, so they cannot certify a block after it. A node with state also checks
+//! Former operators can still prove that they held office at an old block. But a restart cannot add
+//! a validator, so they cannot certify a block after it. A node with state also checks
 //! [`applies_to`](crate::validator_set_change::SignedRestartTerms::applies_to), which fails once
-//! the node has seen the replacement.
+//! the node has seen them replaced.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;

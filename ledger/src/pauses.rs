@@ -26,8 +26,8 @@ pub(crate) fn record(working: &mut WorkingState<'_>, header: &Header) {
     }
 }
 
-/// Returns whether a later state, with all of its entries in `later`, is on another branch than
-/// `own`.
+/// Returns whether a later state is on a different branch from this node's state `own`. `later`
+/// must hold all entries of that state.
 pub fn shows_fork(own: &dyn StateRead, later: &ChangeSet) -> Result<bool, StateError> {
     // A block's id covers its ancestors, so the last pause up to this node's tip is enough.
     let theirs: Option<Entry> = later

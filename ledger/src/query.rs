@@ -323,12 +323,12 @@ pub fn agents(state: State<'_>, from: AgentId, limit: usize) -> Answer<Vec<Agent
 /// Returns a node's agents, ordered by id.
 pub fn agents_of_node(state: State<'_>, id: NodeId) -> Answer<Vec<AgentRecord>> {
     let ranges = node(state, id)?.map(|node| node.agents).unwrap_or_default();
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     for range in ranges {
         let count = usize::try_from(range.count).unwrap_or(usize::MAX);
-        found.extend(agents(state, range.first, count)?);
+        records.extend(agents(state, range.first, count)?);
     }
-    Ok(found)
+    Ok(records)
 }
 
 /// Returns a cluster's agents, in order of placement.
@@ -344,11 +344,11 @@ pub fn agents_of_cluster(state: State<'_>, id: ClusterId) -> Answer<Vec<AgentRec
 
 /// Returns a sector's agents, grouped by cluster.
 pub fn agents_of_sector(state: State<'_>, id: SectorId) -> Answer<Vec<AgentRecord>> {
-    let mut found = Vec::new();
+    let mut records = Vec::new();
     for cluster in clusters(state, id)? {
-        found.extend(agents_of_cluster(state, cluster.id)?);
+        records.extend(agents_of_cluster(state, cluster.id)?);
     }
-    Ok(found)
+    Ok(records)
 }
 
 /// Returns all sectors, ordered by id.
@@ -372,18 +372,18 @@ pub fn sector_voters(state: State<'_>, id: SectorId) -> Answer<Vec<NodeId>> {
 /// transactions.
 pub fn next_due(state: State<'_>) -> Answer<Option<TimeMs>> {
     let leaps: LeapTotal = read(state, keyspace::LEAP_TOTAL)?.unwrap_or_default();
-    let mut firsts = Vec::new();
+    let mut lane_heads = Vec::new();
     for lane in Lane::running(globals(state)?.frozen_since.is_some()) {
         for (key, _) in state.scan(&keyspace::due_lane(*lane), &[], 1)? {
             let (at, _) = keyspace::parse_due(&key)?;
-            firsts.push(if *lane == Lane::Cleanup {
+            lane_heads.push(if *lane == Lane::Cleanup {
                 leaps.block_time(at)
             } else {
                 at
             });
         }
     }
-    Ok(firsts.into_iter().min())
+    Ok(lane_heads.into_iter().min())
 }
 
 /// Returns an account's storage key, for use in state proofs.

@@ -41,8 +41,8 @@ pub fn changes_of(
 }
 
 /// Revokes the open invitations, hands the sectors to the survivor, records its validator key and
-/// makes it an operator. Nobody is removed, so a validator that was only cut off can still meet the
-/// others and follow them.
+/// makes it an operator. No member is removed, so a validator that was only partitioned can
+/// reconnect and follow the new branch.
 fn hand_over(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Result<(), ExecError> {
     members::invite::on_recovery(working)?;
     let validators = &recovery.terms.validators;
@@ -82,8 +82,8 @@ pub fn restart(
     validators: &ValidatorSet,
 ) -> Result<ChangeSet, StateError> {
     let mut changes = ChangeSet::new();
-    // A voter that was restored from a backup has lost its Raft log. If it is the only one, nobody
-    // can resend that log.
+    // Start a new Raft group in each sector with a single voter. If that voter was restored from a
+    // backup, it has lost its Raft log, and no other node can resend it.
     for mut sector in query::sectors(state)?
         .into_iter()
         .filter(|sector| sector.voters.len() == 1)

@@ -39,7 +39,7 @@ pub fn restore(
 ) -> Result<Restored, StateError> {
     let mut changes = ChangeSet::new();
     let mut peaks = Peaks::default();
-    let mut range = ChangeSet::new();
+    let mut mmr_entries = ChangeSet::new();
     for (key, value) in entries {
         match key.first() {
             Some(domain) if keyspace::COMMITTED.contains(domain) => {
@@ -50,7 +50,7 @@ pub fn restore(
                     key: hex::encode(&key),
                     reason: error.to_string(),
                 })?;
-                range.insert(key, Some(value));
+                mmr_entries.insert(key, Some(value));
             }
             _ => {}
         }
@@ -65,7 +65,7 @@ pub fn restore(
         round: header.round,
     };
 
-    changes.append(&mut range);
+    changes.append(&mut mmr_entries);
     changes.insert(keyspace::TIP.to_vec(), Some(encode(&tip)));
     Ok(Restored {
         changes,

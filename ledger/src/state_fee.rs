@@ -174,8 +174,8 @@ const fn excess_max(allowance_bytes: u64) -> u64 {
     allowance_bytes.saturating_mul(EXCESS_DAYS_MAX)
 }
 
-/// Returns the most that strangers can add to the live state in 366 days, with all that the faucet
-/// and the fee grants pay. Returns `None` if state is free.
+/// Returns the most that arbitrary accounts can add to the live state in 366 days, if they spend
+/// everything that the faucet and the fee grants pay out. Returns `None` if state is free.
 ///
 /// Growth is either within an allowance, or part of an excess, or has paid [`SURCHARGE_MAX_UFTNS`]
 /// for each byte.

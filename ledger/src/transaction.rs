@@ -22,7 +22,8 @@ static MESSAGE: HashContext =
 
 /// Maximum size of an encoded signed transaction, in bytes.
 pub const MAX_TRANSACTION_BYTES: usize = 128 * 1_024;
-/// The same for a freeze or thaw, which pays no fee. It has room for all operators' signatures.
+/// Maximum size of an encoded freeze or thaw command, in bytes. It is lower because a command pays
+/// no fee, but has room for all operators' signatures.
 pub const MAX_COMMAND_BYTES: usize = 4 * 1_024;
 /// Maximum weight of a transaction. Enough for a full batch of registrations or payments.
 pub const MAX_TRANSACTION_WEIGHT: u64 = 8_000;
@@ -314,13 +315,13 @@ impl Digester {
     }
 
     pub(crate) fn digests(&mut self, signed: &SignedTransaction) -> Digests {
-        let id = self.id.hash(&[written(&signed.tx, &mut self.bytes)]);
+        let id = self.id.hash(&[encode_reusing(&signed.tx, &mut self.bytes)]);
         let length = self.bytes.len();
         let message = self.message.hash(&[
-            written(&signed.tx.context(), &mut self.bytes),
+            encode_reusing(&signed.tx.context(), &mut self.bytes),
             id.as_bytes(),
         ]);
-        let envelope = written(
+        let envelope = encode_reusing(
             &(
                 &signed.signatures,
                 &signed.sponsor_signatures,
@@ -339,7 +340,7 @@ impl Digester {
 }
 
 /// Encodes a value into a reusable buffer.
-fn written<'a, T: BorshSerialize>(value: &T, bytes: &'a mut Vec<u8>) -> &'a [u8] {
+fn encode_reusing<'a, T: BorshSerialize>(value: &T, bytes: &'a mut Vec<u8>) -> &'a [u8] {
     bytes.clear();
     encode_into(value, bytes);
     bytes

@@ -218,9 +218,9 @@ impl RestartTerms {
 }
 
 impl SignedRestartTerms {
-    /// Returns whether a node with this final state may follow the restart. From the base block on,
-    /// it may only if enough of its current operators signed. Otherwise replaced operators could
-    /// restart from a block of their time.
+    /// Returns whether a node with this final state may follow the restart. Once the node has
+    /// reached the base block, enough of its current operators must have signed. Otherwise former
+    /// operators could restart from a block at which they still held office.
     pub fn applies_to(&self, state: &dyn StateRead) -> Result<bool, StateError> {
         if query::tip(state)?.height < self.terms.base.height {
             return Ok(true);
@@ -300,8 +300,9 @@ pub fn needed_for_certificate<'a>(
 ) -> &'a [ValidatorSetChange] {
     let reached = up_to(all, certificate.epoch, certificate.round);
     let validators = reached.last().map_or(first, ValidatorSetChange::validators);
-    let kept = usize::from(certificate.signatures.len() < validators.quorum());
-    all.get(..reached.len().saturating_add(kept)).unwrap_or(all)
+    let retaining_restart = usize::from(certificate.signatures.len() < validators.quorum());
+    all.get(..reached.len().saturating_add(retaining_restart))
+        .unwrap_or(all)
 }
 
 /// Returns the ids of the nodes that signed a certificate.

@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 
 /// Number of gossip messages that may wait for their handler. The network queues the rest fairly.
 const QUEUED_MAX: usize = 16;
-/// Time for which a full queue may hold up a freeze.
+/// How long the dispatcher waits for room in the queue before it drops a message. A freeze behind
+/// that message is delayed by this time.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Starts the dispatcher. Messages for the mesh service are ignored until `mesh` is set.
@@ -67,11 +68,11 @@ async fn dispatch(
                 data,
                 token,
             } if topic == lanes::TOPIC_FREEZE => {
-                let is_over = control.admit(from, &access::TOPIC_FREEZE.quota).is_err();
+                let is_over_limit = control.admit(from, &access::TOPIC_FREEZE.quota).is_err();
                 let verdict = mesh
                     .get()
                     .map(|mesh| mesh.handle().freezes().on_gossip(&data));
-                if is_over && verdict != Some(ValidationResult::Accept) {
+                if is_over_limit && verdict != Some(ValidationResult::Accept) {
                     control.blame(from);
                 }
                 let _ = control.validate(token, verdict.unwrap_or(ValidationResult::Ignore));

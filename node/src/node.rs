@@ -269,7 +269,7 @@ impl Node {
         let me = removed
             .run_until_cancelled(registration)
             .await
-            .ok_or_else(|| exclusion(&base.ledger))?;
+            .ok_or_else(|| exclusion_error(&base.ledger))?;
 
         let groups = base.groups(me)?;
         let parts = MemberParts {
@@ -314,7 +314,7 @@ impl Node {
     /// error to report.
     pub async fn removed(&self) -> NodeError {
         self.removed.cancelled().await;
-        exclusion(&self.base.ledger)
+        exclusion_error(&self.base.ledger)
     }
 
     /// Shuts down gracefully: sends a final heartbeat, transfers leadership and closes
@@ -368,7 +368,7 @@ fn exit_if_abandoned(ledger: LedgerHandle, removed: CancellationToken, stop: &Ca
 }
 
 /// Returns the reason why this node cannot continue.
-fn exclusion(ledger: &LedgerHandle) -> NodeError {
+fn exclusion_error(ledger: &LedgerHandle) -> NodeError {
     let chain = ledger.reader().context().chain;
     if ledger.trust().branch().is_ledger_abandoned() {
         NodeError::LostFork(chain)

@@ -17,7 +17,8 @@ use crate::version::Version;
 pub const MAX_CHAIN_NAME_BYTES: usize = 64;
 /// Maximum streams per connection, in both directions, including those of libp2p's own protocols.
 pub(crate) const STREAMS_MAX: usize = 256;
-/// The same where membership is closed. Only there do connections carry tunnels.
+/// Maximum streams per connection in a private mesh. It is higher, because only those connections
+/// carry tunnels.
 const STREAMS_WITH_TUNNELS_MAX: usize = 1_024;
 
 /// The underlying transport.
@@ -155,8 +156,8 @@ pub struct Config {
     /// Emulated delays of TCP connections, for local testnets.
     pub link_delays: LinkDelays,
     pub listen: Vec<Multiaddr>,
-    /// Bootstrap addresses, with or without `/p2p/<peer>`. They are redialled until the plan leaves
-    /// them.
+    /// Bootstrap addresses, with or without `/p2p/<peer>`. They are redialled until the connection
+    /// plan sets `leaves_bootstrap`.
     pub bootstrap: Vec<Multiaddr>,
     /// Discovery runs while fewer than this many peers are connected. 0 disables discovery.
     pub wanted_peers: usize,

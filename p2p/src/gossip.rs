@@ -30,7 +30,7 @@ pub const MAX_TOPICS: usize = 512;
 /// Maximum number of messages awaiting validation. Further messages are dropped. Validators and
 /// reserved peers have their own limits instead.
 pub const MAX_PENDING_VALIDATIONS: usize = 1024;
-/// The shares of the messages awaiting validation.
+/// Fair-share limits on the messages awaiting validation.
 const PENDING_SHARES: Shares = Shares {
     of_peer: 64,
     of_prefix: 128,
@@ -44,8 +44,9 @@ pub const MAX_TOPIC_BYTES: usize = 64;
 /// score below gossipsub's publish threshold.
 pub(crate) const STRIKE_SCORE: f64 = -20.0;
 
-/// A score that is negative whatever the topics add, and far above the publish and graylist
-/// thresholds. Gossipsub has no other way to remove a peer from its mesh.
+/// Application score that removes a peer from the gossip mesh, for which gossipsub has no other
+/// API. It keeps the total score negative regardless of the topic scores, but far above the publish
+/// and graylist thresholds.
 pub(crate) const PRUNE_SCORE: f64 = -TOPIC_SCORE_CAP - 1.0;
 const TOPIC_SCORE_CAP: f64 = 10.0;
 /// Time for which a pruned or unsubscribed peer is not grafted again on a public network. It is

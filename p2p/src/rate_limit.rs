@@ -15,14 +15,14 @@ use crate::shares::{Pool, Shares};
 const PREFIX_MULTIPLIER: usize = 4;
 /// Maximum size of one peer's requests of one kind that are in progress.
 const IN_WORK_MIB_MAX: usize = 64;
-/// The unknown requests that are answered with "unsupported".
+/// Rate limit on unknown requests. Within it, they are answered with "unsupported".
 const UNSUPPORTED_LIMIT: RateLimit = RateLimit {
     name: "unsupported",
     from: PeerClass::Unregistered,
     per_minute: 600,
     at_once: usize::MAX,
 };
-/// The malformed messages that are tolerated.
+/// Rate limit on malformed messages. Exceeding it counts as misbehaviour.
 const MALFORMED_LIMIT: RateLimit = RateLimit {
     name: "malformed",
     ..UNSUPPORTED_LIMIT
@@ -78,13 +78,13 @@ pub enum RateLimitError {
 }
 
 #[derive(Debug)]
-struct Use {
+struct Usage {
     in_work: Pool,
     bytes_in_work: Pool,
     of_minute: Pool,
 }
 
-impl Use {
+impl Usage {
     fn new(rate_limit: &RateLimit) -> Self {
         Self {
             in_work: pool(rate_limit.at_once),
@@ -106,12 +106,12 @@ fn pool(of_peer: usize) -> Pool {
 
 /// Usage in the current one-minute window, and requests in progress.
 #[derive(Debug, Default)]
-struct Uses {
+struct UsageTable {
     since: Option<Instant>,
-    by_name: HashMap<&'static str, Use>,
+    by_name: HashMap<&'static str, Usage>,
 }
 
-impl Uses {
+impl UsageTable {
     fn admit(
         &mut self,
         now: Instant,
@@ -134,36 +134,36 @@ impl Uses {
         {
             self.since = Some(now);
             // Clearing the window also drops the entries of disconnected peers.
-            for one in self.by_name.values_mut() {
-                one.of_minute.clear();
+            for usage in self.by_name.values_mut() {
+                usage.of_minute.clear();
             }
         }
 
-        let one = self
+        let usage = self
             .by_name
             .entry(name)
-            .or_insert_with(|| Use::new(rate_limit));
-        if !one.in_work.take(remote, 1) {
+            .or_insert_with(|| Usage::new(rate_limit));
+        if !usage.in_work.take(remote, 1) {
             return Err(RateLimitError::Concurrency { name, at_once });
         }
-        if !one.of_minute.take(remote, 1) {
-            one.in_work.give_back(remote, 1);
+        if !usage.of_minute.take(remote, 1) {
+            usage.in_work.give_back(remote, 1);
             return Err(RateLimitError::Rate { name, per_minute });
         }
         Ok(())
     }
 
     fn done(&mut self, name: &'static str, remote: &Remote, bytes: usize) {
-        if let Some(one) = self.by_name.get_mut(name) {
-            one.bytes_in_work.give_back(remote, bytes);
-            one.in_work.give_back(remote, 1);
+        if let Some(usage) = self.by_name.get_mut(name) {
+            usage.bytes_in_work.give_back(remote, bytes);
+            usage.in_work.give_back(remote, 1);
         }
     }
 }
 
 /// The rate limiter of a node. Clones share its state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RateLimits(Arc<Mutex<Uses>>);
+pub(crate) struct RateLimits(Arc<Mutex<UsageTable>>);
 
 impl RateLimits {
     pub(crate) fn admit(
@@ -216,7 +216,7 @@ impl Permit {
         let fits = uses
             .by_name
             .get_mut(self.name)
-            .is_some_and(|one| one.bytes_in_work.take(&self.remote, bytes));
+            .is_some_and(|usage| usage.bytes_in_work.take(&self.remote, bytes));
         drop(uses);
         if !fits {
             return Err(RateLimitError::Bytes { name: self.name });
@@ -258,7 +258,7 @@ mod tests {
 
     #[test]
     fn limits_rate_and_concurrency_per_peer_and_prefix() {
-        let mut uses = Uses::default();
+        let mut uses = UsageTable::default();
         let t = clock::now();
         let peer = unregistered(1);
         let mut ask = |at: Duration, remote: &Remote, is_done: bool| {

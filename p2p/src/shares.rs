@@ -15,7 +15,8 @@ use crate::peers::remote::{PeerClass, Remote};
 const CLASS_MULTIPLIER: usize = 4;
 /// The total is scarce once more than `1 / SCARCE_DIVISOR` of it is taken.
 const SCARCE_DIVISOR: usize = 2;
-/// The same for the share of unregistered peers.
+/// The share of unregistered peers is scarce once more than `1 / UNREGISTERED_SCARCE_DIVISOR` of it
+/// is taken.
 const UNREGISTERED_SCARCE_DIVISOR: usize = 3;
 
 /// The limits on one resource. Validators have only a per-peer limit, which is four times the

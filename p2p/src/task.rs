@@ -66,7 +66,7 @@ pub(crate) type DialOutcome = oneshot::Sender<Result<(), CommandError>>;
 
 /// The context of a dial in progress.
 #[derive(Default)]
-pub(crate) struct Purpose {
+pub(crate) struct DialContext {
     /// The address target in the redial schedule, if any.
     pub(crate) target: Option<Multiaddr>,
     /// The channel for reporting the result, if a caller is waiting.
@@ -104,7 +104,7 @@ pub(crate) struct Task {
     pub(crate) protocol_version: String,
     pub(crate) kad_protocol: libp2p::StreamProtocol,
     pub(crate) events: mpsc::Sender<Event>,
-    pub(crate) dials: HashMap<ConnectionId, Purpose>,
+    pub(crate) dials: HashMap<ConnectionId, DialContext>,
     pub(crate) timing: Timing,
     commands: mpsc::Receiver<Command>,
     reports: mpsc::Receiver<Report>,
@@ -359,7 +359,8 @@ impl Task {
         if self.next_discovery <= now {
             self.discover(now);
         }
-        // The regular sweep also forgets the streams of circuits that have closed.
+        // Also run this at each regular sweep, which clears the stream activity of circuits that
+        // have closed.
         if self.planned.next_sweep <= now || self.next_drain_check.is_some_and(|at| at <= now) {
             self.close_drained_circuits(now);
         }
@@ -370,11 +371,11 @@ impl Task {
 
     /// Returns the peers in the Kademlia routing table.
     pub(crate) fn discovered(&mut self) -> Vec<PeerId> {
-        let mut known = Vec::new();
+        let mut peers = Vec::new();
         for bucket in self.services().kad.kbuckets() {
-            known.extend(bucket.iter().map(|entry| *entry.node.key.preimage()));
+            peers.extend(bucket.iter().map(|entry| *entry.node.key.preimage()));
         }
-        known
+        peers
     }
 
     /// Dials random peers from the Kademlia routing table if fewer than `wanted_peers` are
@@ -390,12 +391,12 @@ impl Task {
         // This fails if no peers are known yet. The bootstrap addresses are redialled
         // independently.
         let _ = self.services().kad.bootstrap();
-        let mut known = self.discovered();
-        known.retain(|peer| !self.table.is_connected(peer));
-        for _ in 0..DISCOVERY_DIALS.min(known.len()) {
-            let bound = u64::try_from(known.len()).unwrap_or(u64::MAX);
+        let mut peers = self.discovered();
+        peers.retain(|peer| !self.table.is_connected(peer));
+        for _ in 0..DISCOVERY_DIALS.min(peers.len()) {
+            let bound = u64::try_from(peers.len()).unwrap_or(u64::MAX);
             let pick = usize::try_from(self.rng.below(bound)).unwrap_or(0);
-            let peer = known.swap_remove(pick);
+            let peer = peers.swap_remove(pick);
             self.dial_peer(peer);
         }
     }
@@ -405,11 +406,11 @@ impl Task {
             Target::Peer(peer) => self.dial_peer(peer),
             Target::Address(address) => {
                 let options = DialOpts::unknown_peer_id().address(address.clone()).build();
-                let purpose = Purpose {
+                let context = DialContext {
                     target: Some(address),
-                    ..Purpose::default()
+                    ..DialContext::default()
                 };
-                self.dial(options, purpose);
+                self.dial(options, context);
             }
         }
     }
@@ -427,27 +428,27 @@ impl Task {
         }
     }
 
-    pub(crate) fn dial(&mut self, options: DialOpts, purpose: Purpose) {
+    pub(crate) fn dial(&mut self, options: DialOpts, context: DialContext) {
         let id = options.connection_id();
         let peer = options.get_peer_id();
         match self.swarm.dial(options) {
             Ok(()) => {
-                self.dials.insert(id, purpose);
+                self.dials.insert(id, context);
             }
             // A dial or connection already exists and reports its own result.
             Err(DialError::DialPeerConditionFalse(_)) => {
-                if let Some(outcome) = purpose.outcome {
+                if let Some(outcome) = context.outcome {
                     let _ = outcome.send(Ok(()));
                 }
             }
-            Err(error) => self.dial_failed(peer, purpose, &error),
+            Err(error) => self.dial_failed(peer, context, &error),
         }
     }
 
     pub(crate) fn dial_failed(
         &mut self,
         peer: Option<PeerId>,
-        purpose: Purpose,
+        context: DialContext,
         error: &DialError,
     ) {
         let _span = peer.map(|peer| peer_span(&peer).entered());
@@ -455,18 +456,18 @@ impl Task {
         let now = clock::now();
 
         if let Some(peer) = peer
-            && purpose.hole_punch.is_some()
+            && context.hole_punch.is_some()
         {
             self.count().hole_punches_failed.one();
             return self.choose_path(now, peer);
         }
 
         self.count().dial_failures.one();
-        if let Some(address) = purpose.target {
+        if let Some(address) = context.target {
             self.redial.failed(now, &Target::Address(address));
         }
         if let Some(peer) = peer {
-            match purpose.route {
+            match context.route {
                 Some((_, route)) => self.retry_later(now, peer, route),
                 None => self.redial.failed(now, &Target::Peer(peer)),
             }
@@ -474,7 +475,7 @@ impl Task {
                 self.hub.directory.dial_failed(peer);
             }
         }
-        if let Some(outcome) = purpose.outcome {
+        if let Some(outcome) = context.outcome {
             let _ = outcome.send(Err(CommandError::Dial {
                 reason: error.to_string(),
             }));
@@ -531,11 +532,11 @@ impl Task {
     fn disconnect(&mut self, peer: PeerId, reason: Refusal) {
         tracing::info!(%peer, ?reason, "disconnected and temporarily banned peer");
         self.swarm.behaviour_mut().refused.block_peer(peer);
-        self.tell(Event::PeerRefused { peer, reason });
+        self.emit(Event::PeerRefused { peer, reason });
     }
 
     /// Sends an event to the application, or drops and counts it if the queue is full.
-    pub(crate) fn tell(&self, event: Event) {
+    pub(crate) fn emit(&self, event: Event) {
         if self.events.try_send(event).is_err() {
             self.count().events_dropped.one();
         }

@@ -14,15 +14,16 @@ const OLDEST_PEER: Release = Release([0, 1, 0]);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release(pub [u16; 3]);
 
-/// A node's release, and the oldest one with which it works. A peer's version is its own claim.
+/// A node's release, and the oldest release that it is compatible with. A peer's version is
+/// self-reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
     pub release: Release,
     pub oldest_peer: Release,
 }
 
-/// Two nodes whose versions are too far apart. Its message has the form `problem; advice`, and
-/// lacks a subject.
+/// Two nodes whose versions are too far apart. The message has the form `problem; advice`. It
+/// starts with a verb, so the caller must put the peer's name before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incompatible {
     pub own: Version,

@@ -133,8 +133,8 @@ pub fn compose(
         [ElectedRole::Oracle, ElectedRole::Reviewer].map(|role| GenesisRole { role, account })
     });
 
-    // The guardians' keys have names, because guardians must type their commands before the
-    // timelock ends.
+    // The users are the guardians. Their keys have names, so a person can type a guardian's command
+    // before the timelock ends.
     let guardians = users
         .iter()
         .map(|user| KeyPolicy::single(user.key).account());
@@ -161,7 +161,8 @@ pub fn compose(
         },
         roles: roles.collect(),
         founder: None,
-        // The default floors are the lowest, so that a vote can choose any pace.
+        // Keep the default minimums, which are the lowest, so that a vote can set any voting period
+        // and timelock.
         constitution: Constitution {
             treasury_limit: TREASURY_LIMIT,
             ..Constitution::default()

@@ -89,7 +89,7 @@ impl Fleet {
     /// Restarts crashed or killed nodes, like a service manager, and returns a message for each.
     /// Nodes that were asked to stop, or that refuse to start, are not restarted.
     pub fn restart_crashed(&mut self, layout: &Layout) -> Result<Vec<String>> {
-        let mut said = Vec::new();
+        let mut messages = Vec::new();
         for node in &layout.nodes {
             if let Some(status) = self
                 .process_mut(node.number)
@@ -97,13 +97,13 @@ impl Fleet {
                 .filter(is_crash)
             {
                 self.restart(node)?;
-                said.push(format!(
+                messages.push(format!(
                     "{} exited ({status}) and was restarted.",
                     node.name
                 ));
             }
         }
-        Ok(said)
+        Ok(messages)
     }
 
     fn run(&self, node: &NodeLayout) -> Result<NodeProcess> {
@@ -168,11 +168,11 @@ impl Fleet {
         for node in &self.processes {
             node.signal(Signal::TERM);
         }
-        let mut all_left = true;
+        let mut all_stopped = true;
         for node in &mut self.processes {
-            all_left &= node.ended().is_some() || node.stop();
+            all_stopped &= node.ended().is_some() || node.stop();
         }
-        all_left
+        all_stopped
     }
 
     /// Returns each node's peak resident memory in KiB, or `None` for a process that has exited.
@@ -185,11 +185,11 @@ impl Fleet {
 }
 
 fn is_crash(status: &ExitStatus) -> bool {
-    let asked = [Signal::TERM.as_raw(), Signal::INT.as_raw()];
+    let stop_signals = [Signal::TERM.as_raw(), Signal::INT.as_raw()];
     status.code() == Some(EXIT_CRITICAL_FAILURE)
         || status
             .signal()
-            .is_some_and(|signal| !asked.contains(&signal))
+            .is_some_and(|signal| !stop_signals.contains(&signal))
 }
 
 /// Returns the peak resident memory of a process in KiB, or `None` if it has exited or the system

@@ -156,24 +156,24 @@ impl Layout {
         let read =
             |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
         let damaged = |path: &Path| format!("{} is corrupt; choose another --dir", path.display());
-        let kept: LayoutFile =
+        let saved: LayoutFile =
             serde_json::from_slice(&read(&path)?).with_context(|| damaged(&path))?;
-        if kept.dir != dir {
+        if saved.dir != dir {
             bail!(
                 "the testnet in {} was created in {} and cannot be moved; move it back",
                 dir.display(),
-                kept.dir.display()
+                saved.dir.display()
             );
         }
 
-        let beginning = genesis_file(dir);
-        let genesis =
-            serde_json::from_slice(&read(&beginning)?).with_context(|| damaged(&beginning))?;
+        let genesis_path = genesis_file(dir);
+        let genesis = serde_json::from_slice(&read(&genesis_path)?)
+            .with_context(|| damaged(&genesis_path))?;
         Ok(Some(Self {
-            dir: kept.dir,
-            size: kept.size,
-            nodes: kept.nodes,
-            links: kept.links,
+            dir: saved.dir,
+            size: saved.size,
+            nodes: saved.nodes,
+            links: saved.links,
             genesis,
             _lock: lock,
         }))
@@ -326,14 +326,14 @@ impl Layout {
             write(&node.config, self.config_of(node)?.as_bytes())?;
         }
 
-        let kept = LayoutFile {
+        let saved = LayoutFile {
             dir: self.dir.clone(),
             size: self.size,
             nodes: self.nodes.clone(),
             links: self.links,
         };
         // Write this file last, because it marks the testnet as complete.
-        write(&layout_file(&self.dir), &serde_json::to_vec_pretty(&kept)?)
+        write(&layout_file(&self.dir), &serde_json::to_vec_pretty(&saved)?)
     }
 
     fn bootstrap(&self) -> impl Iterator<Item = &str> {

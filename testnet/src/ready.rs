@@ -69,7 +69,7 @@ pub fn wait(
 
         // Poll only the nodes that have been started.
         let started = fleet.processes().len();
-        ask(clients.get(..started).unwrap_or(&clients), &mut statuses);
+        refresh_statuses(clients.get(..started).unwrap_or(&clients), &mut statuses);
         fleet.start_waiting(
             statuses
                 .iter()
@@ -128,7 +128,7 @@ fn is_ready(status: &Option<Status>) -> bool {
 }
 
 /// Fetches the status of all nodes that are not yet ready, in parallel.
-fn ask(clients: &[ApiClient], statuses: &mut [Option<Status>]) {
+fn refresh_statuses(clients: &[ApiClient], statuses: &mut [Option<Status>]) {
     thread::scope(|scope| {
         for (client, status) in clients
             .iter()

@@ -165,9 +165,12 @@ pub fn run(options: &UpOptions) -> Result<()> {
     print_intro(&console, &console.only_if(options.has_details), &layout);
     let started_us = monotonic_us();
     let mut fleet = Fleet::start(&layout, &program)?;
-    console.text(&format!("Follow the demo in a browser: {}", page(&layout)));
+    console.text(&format!(
+        "Follow the demo in a browser: {}",
+        status_page_url(&layout)
+    ));
     let announced = if other.is_none() {
-        announce(&console, &about(&layout, &fleet))
+        announce(&console, &discovery_record(&layout, &fleet))
     } else {
         None
     };
@@ -263,7 +266,7 @@ fn print_intro(console: &Console, details: &Console, layout: &Layout) {
 }
 
 /// Returns the URL of the first node's status page.
-fn page(layout: &Layout) -> String {
+fn status_page_url(layout: &Layout) -> String {
     layout
         .nodes
         .first()
@@ -271,7 +274,7 @@ fn page(layout: &Layout) -> String {
         .unwrap_or_default()
 }
 
-fn about(layout: &Layout, fleet: &Fleet) -> RunningTestnet {
+fn discovery_record(layout: &Layout, fleet: &Fleet) -> RunningTestnet {
     let nodes = layout
         .nodes
         .iter()
@@ -323,7 +326,9 @@ fn drive(
     let ready = ready::wait(fleet, layout, &details, stop, started_us)
         .context("the mesh failed to start")?;
 
-    if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
+    if let Some(Err(error)) =
+        announced.map(|announced| announced.update(&discovery_record(layout, fleet)))
+    {
         console.note(&format!(
             "Cannot update the node list, so other commands see only the first nodes: {error}."
         ));
@@ -537,7 +542,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
         }
         Err(error) => console.text(&format!(
             "Cannot start the dashboard ({error:#}). The status page is at {}",
-            page(layout)
+            status_page_url(layout)
         )),
     }
 
@@ -583,12 +588,12 @@ fn watch(
     console: &Console,
     stop: &StopFlag,
 ) -> Result<()> {
-    let mut known = 0;
+    let mut reported = 0;
     while stop.pause(WATCH_PACE).is_ok() {
         for restart in fleet.restart_crashed(layout)? {
             console.text(&restart);
             if let Some(Err(error)) =
-                announced.map(|announced| announced.update(&about(layout, fleet)))
+                announced.map(|announced| announced.update(&discovery_record(layout, fleet)))
             {
                 console.note(&format!(
                     "Cannot update the node list, so other commands see the old process id: \
@@ -598,12 +603,12 @@ fn watch(
         }
 
         let ended = fleet.ended();
-        if ended.len() > known {
+        if ended.len() > reported {
             console.text(&format!(
                 "Exited and not restarted: {}. Any other nodes keep running.",
                 ended.join(", ")
             ));
-            known = ended.len();
+            reported = ended.len();
         }
         if ended.len() == fleet.processes().len() {
             bail!("all nodes have exited");

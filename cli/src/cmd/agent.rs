@@ -23,6 +23,7 @@ use mesh30k_terminal::{grouped, millis};
 use mesh30k_types::agent_name::AgentName;
 use serde::Serialize;
 
+pub(super) use self::attach::parse_allow;
 pub(super) use self::definition::{
     MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price, restrict_to_owner, saved_allow_list,
 };
@@ -392,7 +393,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
         earnings: Some(earnings),
     });
 
-    let takes = row
+    let duration = row
         .work_us
         .map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
     out.line(format!(
@@ -448,7 +449,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
             "  slots     {} of {} in use",
             row.queue_depth, row.slots
         ));
-        out.line(format!("  duration  {}", or_dash(takes)));
+        out.line(format!("  duration  {}", or_dash(duration)));
     }
     out.line(format!(
         "  work      {} done, {} failed",

@@ -25,7 +25,8 @@ use crate::session::Session;
 
 /// Stdin is read up to this size, which is more than any context holds.
 const STDIN_BYTES_MAX: u64 = 2 << 20;
-const STDIN_PATIENCE: Duration = Duration::from_secs(3);
+/// How long to wait for the end of stdin before telling the user about the wait.
+const STDIN_NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 const HELP: &str = r#"Examples:
   mesh30k ask "A train leaves at 9:40 and takes 95 minutes. When does it arrive?"
@@ -112,7 +113,7 @@ fn whole_question(argument: Option<String>) -> Result<String> {
         // A parent process may have left open a pipe that it never writes to.
         let (done, is_done) = sync_channel::<()>(0);
         thread::spawn(move || {
-            if is_done.recv_timeout(STDIN_PATIENCE) == Err(RecvTimeoutError::Timeout) {
+            if is_done.recv_timeout(STDIN_NOTICE_DELAY) == Err(RecvTimeoutError::Timeout) {
                 note(
                     "Waiting for the end of stdin. If the question has no more text, add \
                      </dev/null.",
@@ -148,7 +149,8 @@ fn whole_question(argument: Option<String>) -> Result<String> {
         ));
     }
 
-    // In a shell's `while read` loop, this would be the rest of the loop's input.
+    // Tell the user that stdin was read. In a shell's `while read` loop, it is the rest of the
+    // loop's input.
     if parts.len() > 1 {
         note(format_args!(
             "The question includes {} from stdin.",

@@ -79,10 +79,12 @@ fn write_pages(command: &Command, folder: &Path) -> std::io::Result<usize> {
     let page = String::from_utf8_lossy(&page).replace(".SH EXTRA\n", ".SH NOTES\n.nf\n");
     fs::write(folder.join(man.get_filename()), page)?;
 
-    let mut below = command
+    let mut subcommands = command
         .get_subcommands()
-        .filter(|below| !below.is_hide_set());
-    below.try_fold(1, |pages, below| Ok(pages + write_pages(below, folder)?))
+        .filter(|subcommand| !subcommand.is_hide_set());
+    subcommands.try_fold(1, |pages, subcommand| {
+        Ok(pages + write_pages(subcommand, folder)?)
+    })
 }
 
 #[derive(Args)]

@@ -23,7 +23,7 @@ use crate::node_dir::NodeDir;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 
-/// The first request makes the node run trial jobs.
+/// Timeout for the check of native jobs. It is long because the first check runs trial jobs.
 const NATIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 const HELP: &str = "Examples:

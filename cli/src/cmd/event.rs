@@ -244,8 +244,9 @@ impl Event {
                 key,
             } => {
                 let holder = session.public_or_member(&holder)?;
-                let lasts = Duration::from_millis(duration.ms);
-                let opened = events::open_session(&session.operator_wallet(&key)?, holder, lasts)?;
+                let lifetime = Duration::from_millis(duration.ms);
+                let opened =
+                    events::open_session(&session.operator_wallet(&key)?, holder, lifetime)?;
                 Ok(Output::json_document(&serde_json::to_string(&opened)?))
             }
             Self::List => list::run(session),
@@ -317,10 +318,10 @@ impl ActionOptions {
 
 /// Extracts a question keyword from free text, such as "what is your context hash?".
 fn parse_question(text: &str) -> Result<QuestionKind, UnknownQuestion> {
-    let plain = text.to_lowercase().replace([' ', '-'], "_");
+    let normalized = text.to_lowercase().replace([' ', '-'], "_");
     match QuestionKind::ALL
         .into_iter()
-        .find(|kind| plain.contains(kind.name()))
+        .find(|kind| normalized.contains(kind.name()))
     {
         Some(kind) => Ok(kind),
         None => text.parse(),

@@ -13,7 +13,7 @@ use mesh30k_membership::private::{Contact, InvitationToken};
 use mesh30k_membership::reachability::best_addresses;
 use mesh30k_terminal::count;
 
-use super::mesh::member::{list_of, must_make_blocks};
+use super::mesh::member::{ensure_ledger_is_live, list_of};
 use super::network::checkpoint;
 use crate::exit::UsageError;
 use crate::render::Output;
@@ -79,7 +79,7 @@ impl Invite {
 
         let (status, list) = list_of(session)?;
         let operator = session.operator_key(OPERATOR_KEY, "")?;
-        must_make_blocks(&list.members)?;
+        ensure_ledger_is_live(&list.members)?;
 
         if let Some(text) = &self.revoke {
             let key = invitation_key(text, &list)?;

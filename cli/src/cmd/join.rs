@@ -86,7 +86,8 @@ pub(crate) struct Join {
 impl Join {
     pub(crate) fn run(mut self, session: &Session) -> Result<Output> {
         if self.network.is_none() && self.node.dir.is_none() {
-            // Another node may have become the default since this process first started.
+            // After a restart in place, keep the same directory. Another node may have become the
+            // default in the meantime.
             self.node.dir = dir_before_restart();
         }
 
@@ -100,7 +101,7 @@ impl Join {
             && let Some(dir) = self.node.dir.as_deref()
             && !claim::is_served_here(&NodeDir::at(dir)?)?
         {
-            // After a failure, launchd would restart the service for ever.
+            // Exit successfully. After a failure, launchd would restart the service forever.
             note(format_args!(
                 "This machine has no node in {}, so nothing was started.",
                 dir.display()
@@ -164,22 +165,22 @@ impl Join {
         screen.text(&format!("Joining {}", network.genesis().chain));
         damage::repair(&folder)?;
         folder.check_network(&network)?;
-        let known = folder.network()?;
-        if known.is_none() && network.genesis().kind().is_membership_closed() {
+        let saved = folder.network()?;
+        if saved.is_none() && network.genesis().kind().is_membership_closed() {
             bail!(UsageError(
                 "a private mesh admits only by invitation; ask an operator to run `mesh30k invite`"
                     .into()
             ));
         }
 
-        screen.pass(&checks::network(
+        screen.report_or_fail(&checks::network(
             &network,
-            known.as_ref() == Some(&network),
+            saved.as_ref() == Some(&network),
             TimeMs(wall_ms()),
         ))?;
 
         let fingerprint = network.fingerprint();
-        let finding = if known.is_none() && source.as_ref().is_some_and(Source::is_unprotected) {
+        let finding = if saved.is_none() && source.as_ref().is_some_and(Source::is_unprotected) {
             Severity::Warn
                 .of(
                     Kind::Fingerprint,

@@ -1,7 +1,7 @@
 //! `mesh30k network launch`: creates a public test network of this machine and runs its node.
 //!
-//! This module is beside `init`, because it needs `join`, and the node that `join` runs needs
-//! `network`.
+//! This module is not under `network`, to avoid a dependency cycle: it uses `join`, and the node
+//! that `join` runs uses `network`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -67,7 +67,7 @@ pub(crate) struct LaunchTestNetwork {
     node: NodeArgs,
 }
 
-/// Where others reach the server.
+/// The addresses at which other machines reach the founder's node.
 #[derive(PartialEq, Eq)]
 struct Endpoints {
     /// The node's multiaddress.
@@ -118,8 +118,8 @@ impl LaunchTestNetwork {
         };
         damage::repair(&folder)?;
 
-        let known = folder.genesis()?;
-        if let Some(genesis) = &known {
+        let saved_genesis = folder.genesis()?;
+        if let Some(genesis) = &saved_genesis {
             let own = read_account_key(&folder.account_key())?.public();
             if genesis.chain != chain
                 || genesis.kind().is_membership_closed()
@@ -141,7 +141,7 @@ impl LaunchTestNetwork {
             .ok_or_else(|| UsageError(advice.into()))?;
         let (node, endpoints) = self.server_settings(host, Layers::new())?;
 
-        // Fail before the genesis exists.
+        // Test that the public port is free before the genesis is created.
         if let Some(socket) = node
             .over(with_environment(Layers::new())?)?
             .finish()?
@@ -155,7 +155,7 @@ impl LaunchTestNetwork {
         launch
             .screen
             .text(&format!("Creating the public test network {chain}"));
-        let network = self.create(&launch, &folder, known, &endpoints)?;
+        let network = self.create(&launch, &folder, saved_genesis, &endpoints)?;
         run_node(launch, folder, &network, &endpoints)
     }
 
@@ -206,8 +206,8 @@ impl LaunchTestNetwork {
 
         let mut description = network.description().clone();
         endpoints.write_into(&mut description);
-        // After a handover the edition stays. The file's contacts then lead new nodes to the new
-        // address.
+        // If the founder can no longer sign alone, the network file keeps its old edition. New
+        // nodes then learn the new address from the file's other contacts.
         if let Some(next) = description.sign_alone(&read_account_key(&folder.account_key())?)? {
             replace(&folder.path().join(NETWORK_FILE), &next.to_json())?;
             network = next;
@@ -235,8 +235,8 @@ impl LaunchTestNetwork {
             settings.push(("p2p.max_peers", PEERS_MAX.to_string()));
         }
 
-        // A listener on all interfaces follows the address family of the host. One on a single
-        // interface stays.
+        // If the node listens on all interfaces, use the address family (IPv4 or IPv6) of `host`.
+        // Leave a listener on a specific interface unchanged.
         let is_wildcard = |socket: SocketAddr| socket.ip().is_unspecified();
         if config
             .p2p
@@ -272,13 +272,13 @@ impl LaunchTestNetwork {
         Ok((self.node.with_settings(settings.into_iter()), endpoints))
     }
 
-    /// Creates the keys and the signed network file. `known` is the genesis that an interrupted
-    /// attempt has saved.
+    /// Creates the keys and the signed network file. `saved_genesis` is the genesis that an
+    /// interrupted attempt has saved.
     fn create(
         &self,
         launch: &Launch<'_>,
         folder: &NodeDir,
-        known: Option<Genesis>,
+        saved_genesis: Option<Genesis>,
         endpoints: &Endpoints,
     ) -> Result<NetworkFile> {
         let newcomer = launch.newcomer(folder)?;
@@ -297,7 +297,7 @@ impl LaunchTestNetwork {
             &self.parameters,
             founder,
         )?;
-        if let Some(genesis) = known {
+        if let Some(genesis) = saved_genesis {
             description.genesis = genesis;
         }
         endpoints.write_into(&mut description);
@@ -365,8 +365,8 @@ fn p2p_port(config: &Config) -> u16 {
         .map_or(0, |socket| socket.port())
 }
 
-/// Returns the address at which a listener accepts the clients of `host`. A DNS name may lead to
-/// IPv4 and to IPv6.
+/// Returns the wildcard address for the address family of `host`. A DNS name may resolve to both
+/// IPv4 and IPv6, so it gets a dual-stack address.
 fn wildcard(host: &Host) -> IpAddr {
     match host {
         Host::Ip(IpAddr::V4(_)) => Ipv4Addr::UNSPECIFIED.into(),

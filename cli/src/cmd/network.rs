@@ -333,8 +333,8 @@ fn check(path: &Path, has: &[PathBuf], after: Option<&Path>, now: TimeMs) -> Res
         }
         verdict => verdict?,
     }
-    if let Some(known) = after {
-        file.check_successor_of(&NetworkFile::read(known)?)?;
+    if let Some(earlier) = after {
+        file.check_successor_of(&NetworkFile::read(earlier)?)?;
     }
 
     let mut out = show::progress(&file, path);

@@ -264,8 +264,8 @@ fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
         is_temporary: false,
     };
 
-    // Refuse newer data before the claim is written. It may be in another directory than the
-    // configuration file.
+    // Refuse a data directory of a newer format before writing the claim into it. It may differ
+    // from the directory of the configuration file.
     data_format::inspect(joined.folder.path())?;
     // A node that was set up by hand has no claim.
     if matches!(Claim::of(&joined.folder), Ok(Some(_)))
@@ -485,19 +485,19 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         // register the node.
         let started = tokio::select! {
             started = RunningNode::start(config, emulation, progress) => Some(started?),
-            error = timekeeping::keep(&config.node.data_dir) => return Err(error),
+            error = timekeeping::watch(&config.node.data_dir) => return Err(error),
             () = signals.next() => None,
         };
         let Some(node) = started else { return Ok(()) };
 
-        // The future may hold the lock, so it must outlive the shutdown.
+        // This future may hold the data directory's lock, so it must outlive the shutdown.
         let mut locked = std::pin::pin!(damage::keep_locked(&config.node.data_dir));
         let ended = tokio::select! {
-            // A graceful shutdown would write files to the old path.
+            // Skip the graceful shutdown, which would write files to the data directory's old path.
             error = &mut locked => return Err(error),
             () = signals.next() => Ok(()),
             removed = node.removed() => Err(anyhow::Error::from(removed)),
-            error = timekeeping::keep(&config.node.data_dir) => Err(error),
+            error = timekeeping::watch(&config.node.data_dir) => Err(error),
         };
 
         let shutdown = async {

@@ -120,8 +120,8 @@ fn network_file(session: &Session, genesis: Hash) -> Option<NetworkFile> {
         .filter(|file| file.genesis().hash() == genesis)
 }
 
-/// Adds the URLs at which others can join a test network now. They come last, because a server may
-/// be slow to fail.
+/// Adds the URLs at which others can join a test network now. They are printed last, because
+/// probing an unreachable mirror can be slow.
 fn write_join_urls(out: &mut Output, client: &ApiClient, network: &NetworkFile) -> Result<()> {
     let mirrors = mirrors::find(client, network)?;
     // A wrapped URL cannot be copied.
@@ -251,8 +251,8 @@ fn governance_lines(
     let roles = client.call(routes::ROLES).unwrap_or_default();
     for row in &roles {
         if let Some(key) = voters.name(&row.account) {
-            let found = duty_lines(session, client, row, key, columns);
-            lines.extend(found.unwrap_or_else(|error| {
+            let pending = duty_lines(session, client, row, key, columns);
+            lines.extend(pending.unwrap_or_else(|error| {
                 let text = format!("cannot list what waits for you as {}: {error}", row.role);
                 screen::label(Tone::Warn, "duties").paragraph(Tone::Plain, &text, columns)
             }));
@@ -289,7 +289,7 @@ fn governance_lines(
     lines
 }
 
-/// Renders what waits for a role holder, whose key has the name `key`.
+/// Renders a role holder's pending duties. `key` is the name of the holder's key.
 fn duty_lines(
     session: &Session,
     client: &ApiClient,

@@ -145,9 +145,10 @@ pub(crate) fn steps(status: &Status, ahead_ms: i64) -> [Finding; 4] {
     ]
 }
 
-/// Checks the network file. `is_known` means that the node already uses this file. In that case, a
-/// time before its start is only a warning, because a node must also restart while its clock is
-/// wrong. Its expiry is normal, because the node follows the chain and fetches no later edition.
+/// Checks the network file. `is_known` means that the node already uses this file. A start time in
+/// the future is then only a warning, because the node must be able to restart while its clock is
+/// wrong. Expiry is then no fault, because a joined node follows the chain and needs no newer
+/// edition.
 pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Finding {
     match file.verify(now) {
         Ok(()) if file.genesis().kind().is_membership_closed() => {
@@ -292,7 +293,7 @@ fn bootstrap(probes: &[Probe], facts: &Facts, has_peers: bool) -> Vec<Finding> {
             continue;
         }
 
-        let (cause, remedy) = missed(miss);
+        let (cause, remedy) = cause_and_remedy(miss);
         let kind = if miss == ProbeFailure::Unresolved {
             Kind::Dns
         } else {
@@ -328,7 +329,7 @@ fn bootstrap(probes: &[Probe], facts: &Facts, has_peers: bool) -> Vec<Finding> {
 }
 
 /// Returns the cause and the remedy of a failed probe.
-const fn missed(miss: ProbeFailure) -> (&'static str, &'static str) {
+const fn cause_and_remedy(miss: ProbeFailure) -> (&'static str, &'static str) {
     match miss {
         ProbeFailure::Malformed => (
             "is not an address with a TCP port",

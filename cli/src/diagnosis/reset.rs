@@ -8,8 +8,8 @@ use mesh30k_publisher::mirrors::download;
 
 use super::checks::is_connected;
 
-/// Age of the last block from which the chain counts as stalled. An idle chain produces three
-/// blocks in this time.
+/// The chain counts as stalled if its last block is this old. An idle chain produces three blocks
+/// in this time.
 const STALL_MS: u64 = 15_000;
 
 /// Returns whether the node has peers and new blocks. Its network then still exists, and needs no

@@ -52,11 +52,11 @@ fn hint(error: &Error, root: &Command, words: &[&str]) -> Option<String> {
     }
 
     let (group, unknown) = words.split_at(depth);
-    let mut found = suggestions(root, group, unknown);
+    let mut candidates = suggestions(root, group, unknown);
     if error.kind() != ErrorKind::InvalidSubcommand {
         // The command also takes an argument, so the word may be a name that the user chose.
-        found.retain(|name| name.starts_with(command.get_name()));
-    } else if found.is_empty() && depth > 0 {
+        candidates.retain(|name| name.starts_with(command.get_name()));
+    } else if candidates.is_empty() && depth > 0 {
         let visible = command
             .get_subcommands()
             .filter(|child| !child.is_hide_set());
@@ -64,7 +64,7 @@ fn hint(error: &Error, root: &Command, words: &[&str]) -> Option<String> {
         return Some(format!("choose one of {}", names.join(", ")));
     }
 
-    let quoted: Vec<_> = found
+    let quoted: Vec<_> = candidates
         .iter()
         .take(SUGGESTIONS_MAX)
         .map(|name| format!("`mesh30k {name}`"))

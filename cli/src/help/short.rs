@@ -50,7 +50,7 @@ fn shorten(command: Command, path: &str) -> Command {
     let command = command.mut_args(|arg| match common {
         _ if is_among(&arg, RARE_OPTIONS) => arg.hide(true),
         None => arg,
-        // So few options need no headings.
+        // Drop the headings, because so few options remain.
         Some((_, options)) if is_among(&arg, options) => arg.help_heading(None),
         Some(_) if arg.is_positional() => arg,
         Some(_) => arg.hide(true),

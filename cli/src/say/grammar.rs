@@ -120,10 +120,10 @@ impl Grammar {
 
         readings.find_map(|tokens| {
             // "freeze sector 3?" is a question, whereas "could you freeze sector 3?" is a request.
-            let wonders = sentence.trim_end_matches([' ', '!']).ends_with('?')
+            let is_question = sentence.trim_end_matches([' ', '!']).ends_with('?')
                 && self.after("@request", &tokens).is_none();
             self.apply(&tokens, key)
-                .filter(|meaning| !(meaning.writes && wonders))
+                .filter(|meaning| !(meaning.writes && is_question))
         })
     }
 
@@ -155,14 +155,16 @@ impl Grammar {
     /// not agent 1".
     fn with_tail(&self, sentence: &str, mark: &str, slot: &'static str) -> Option<Vec<Token>> {
         let (head, tail) = sentence.split_once(mark)?;
-        let said = Token::all(tail)?;
-        let limits = self.has("@limit", &said)
+        let tail_tokens = Token::all(tail)?;
+        let limits = self.has("@limit", &tail_tokens)
             || tail.contains([',', ';'])
-            || said.iter().any(|token| matches!(token, Token::Value(..)));
+            || tail_tokens
+                .iter()
+                .any(|token| matches!(token, Token::Value(..)));
         let slot = match slot {
             "message" => slot,
             "reason" if !limits => slot,
-            "aside" if !limits && self.has("@cause", &said) => "reason",
+            "aside" if !limits && self.has("@cause", &tail_tokens) => "reason",
             _ => return None,
         };
         let mut tokens = Token::all(head)?;

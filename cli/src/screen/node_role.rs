@@ -68,8 +68,8 @@ pub(super) fn usage_sentences(status: &Status) -> Vec<String> {
         .collect()
 }
 
-/// Gives the growth that remains as an upper bound, because the age of the oldest stored block is
-/// unknown.
+/// Describes pruning. The remaining growth is an upper bound, because the age of the oldest stored
+/// block is unknown.
 fn pruning_sentence(usage: Option<MonthlyUsage>, retention_ms: u64) -> String {
     let limit = usage
         .filter(|usage| usage.disk_growth_bytes > 0)

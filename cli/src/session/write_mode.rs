@@ -11,7 +11,8 @@ use mesh30k_client::transaction_file::{DraftOptions, VALIDITY_MAX_MS};
 
 use crate::when::{MINUTE_MS, Span};
 
-/// These have no `--valid-for`. One that expired while it was pending would hold up later ones.
+/// The commands without `--valid-for`. A freeze or thaw that expired while pending would block
+/// later ones.
 const FREEZES: (&str, &str) = ("", "freeze thaw");
 /// The commands that have both options, as subcommand names under a common parent.
 const WRITES: [(&str, &str); 11] = [

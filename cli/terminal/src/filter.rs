@@ -67,7 +67,8 @@ impl Filter {
     pub(crate) fn push(&mut self, bytes: &[u8]) -> String {
         let mut input = std::mem::take(&mut self.partial);
         input.extend_from_slice(bytes);
-        // The next bytes may complete an invalid end, which has at most three bytes.
+        // Hold back invalid bytes at the end (at most three). They may be the start of a UTF-8
+        // character that the next call completes.
         let invalid_bytes = input
             .utf8_chunks()
             .last()
@@ -110,7 +111,8 @@ impl Filter {
             }
             (State::ControlString, ' '..) => return State::ControlString,
             (_, '\n' | '\r') if is_parsed => {
-                // As in `less -R`. Otherwise black on black could hide the lines of other writers.
+                // Reset the style at each line end, as `less -R` does. Otherwise black on black
+                // could hide the lines of other writers.
                 self.reset_style(shown);
                 shown.push(letter);
             }

@@ -80,7 +80,8 @@ pub fn is_mid_line() -> bool {
     IS_MID_LINE.load(Ordering::Relaxed)
 }
 
-/// Ends such a line. The line break goes to stderr, so stdout keeps its exact bytes.
+/// Ends an unfinished line on stderr, if there is one. The line break goes to stderr, so stdout
+/// keeps its exact bytes.
 pub fn end_line() {
     if IS_MID_LINE.swap(false, Ordering::Relaxed) {
         let _ = writeln!(io::stderr());

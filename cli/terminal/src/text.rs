@@ -17,8 +17,8 @@ pub fn grouped(number: u64) -> String {
 
 /// Formats a percentage with one decimal place, or `-` if `whole` is 0.
 ///
-/// Only an empty share is `0.0 %`, and only a complete one is `100.0 %`: it rounds down, and a tiny
-/// share is `< 0.1 %`.
+/// It rounds down, so `100.0 %` appears only when `part` equals `whole`. `0.0 %` appears only when
+/// `part` is 0; a tiny share is `< 0.1 %`.
 pub fn percent(part: u64, whole: u64) -> String {
     match (u128::from(part) * 1_000).checked_div(u128::from(whole)) {
         None => "-".to_owned(),
@@ -90,12 +90,12 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
 pub fn sentence(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain() {
-        let said = cause.to_string();
-        if !text.contains(&said) {
+        let message = cause.to_string();
+        if !text.contains(&message) {
             if !text.is_empty() {
                 text.push_str(": ");
             }
-            text.push_str(&said);
+            text.push_str(&message);
         }
     }
     text

@@ -67,10 +67,11 @@
 //! restarts with such a stance, but without that prevote, [skips view 0](Agreement::skip_view_0).
 //! It thus never prevotes twice in a view.
 //!
-//! The fsync of the lock is necessary. Take four validators, one of which may have forgotten a
-//! lock, and hears from two others that they want another block. Either the silent fourth is
-//! Byzantine, and the chain needs this validator's support. Or the fourth is slow and has voted
-//! because of that lock, and the support would divide the honest votes.
+//! The fsync of the lock is necessary. Suppose that one of four validators may have forgotten a
+//! lock, that two others want another block, and that the fourth is silent. If the fourth is
+//! Byzantine, the chain needs this validator to support the other block. If the fourth is only slow
+//! and has voted because of the forgotten lock, that support would split the honest votes. The
+//! validator cannot tell the two cases apart.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -253,7 +254,8 @@ impl Agreement {
         held: &[BlockId],
         leader: Option<NodeId>,
     ) -> Option<BlockId> {
-        // Without a block it cannot prevote, and an idle height must not begin.
+        // Skip view 0 if a prevote in it may have been lost. Do so only once there is a block,
+        // because entering view 1 would start the agreement on an idle height.
         if self.may_have_prevoted && self.own.prevote.is_none() && !held.is_empty() {
             self.enter_view(1);
         }
@@ -364,8 +366,9 @@ impl Agreement {
         self.view_began.map_or(0, |began| began.0.abs_diff(now.0))
     }
 
-    /// Moves on after a timeout, or to a view that an honest validator has reached. The timer runs
-    /// only while a quorum keeps up, so no validator runs ahead alone.
+    /// Enters the next view after a timeout, or jumps to a view that an honest validator has
+    /// reached. The timer runs only once a quorum is in the current view, so no validator runs
+    /// ahead alone.
     fn change_view(&mut self, now: TimeMs) {
         let has_expired = self.decided.is_none() && self.elapsed_ms(now) >= self.timeout_ms();
         let reached = self
@@ -428,7 +431,8 @@ impl Agreement {
             return self.prevote_of(coordinator);
         }
 
-        // Wait until the locks of the previous view are known.
+        // This validator is the coordinator. Wait for part of the timeout, so that the locks of the
+        // previous view are known before it proposes.
         if self.elapsed_ms(now) < self.timeout_ms() / 9 {
             return None;
         }
@@ -470,11 +474,12 @@ impl Agreement {
         }
     }
 
+    /// Step 2 of the protocol: accepts each ballot with `q` prevotes or `f + 1` acceptances.
     fn accept(&mut self) {
-        let named = self
+        let mentioned = self
             .stances()
             .flat_map(|stance| stance.accepted.iter().copied().chain(stance.prevoted()));
-        let proven: Vec<Ballot> = named
+        let proven: Vec<Ballot> = mentioned
             .filter(|ballot| !self.own.accepted.contains(ballot))
             .filter(|ballot| ballot.view > 0 || self.own.prevoted() == Some(*ballot))
             .filter(|ballot| {

@@ -52,7 +52,8 @@ struct Unfinal {
     commitment: Commitment,
     /// Whether this validator may vote for the block.
     is_agreed: bool,
-    asked: bool,
+    /// Whether the caller has been asked to sign the vote for this block.
+    is_vote_requested: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -199,7 +200,7 @@ impl ChainTracker {
             block,
             commitment,
             is_agreed: !self.awaits_agreement,
-            asked: false,
+            is_vote_requested: false,
         });
 
         let mut actions = self.watch_header(now, signed, true);
@@ -236,13 +237,14 @@ impl ChainTracker {
     /// Adds this validator's own vote. The caller passes it in after recording and signing it in
     /// response to `SignAndSendVote`.
     pub fn on_signed(&mut self, now: TimeMs, vote: SignedVote) -> Vec<ChainAction> {
-        let asked = self
+        let block = self
             .unfinal
             .iter()
             .find(|block| block.header.height == vote.vote.height);
-        let ours = asked
-            .is_some_and(|block| block.asked && self.vote_for(block).as_ref() == Some(&vote.vote));
-        if self.halt.is_halted() || !ours {
+        let is_requested = block.is_some_and(|block| {
+            block.is_vote_requested && self.vote_for(block).as_ref() == Some(&vote.vote)
+        });
+        if self.halt.is_halted() || !is_requested {
             return Vec::new();
         }
         self.vote_set.add(vote);
@@ -372,7 +374,7 @@ impl ChainTracker {
         let delayed = self
             .unfinal
             .iter()
-            .find(|block| self.voting && block.is_agreed && !block.asked);
+            .find(|block| self.voting && block.is_agreed && !block.is_vote_requested);
         let delayed =
             delayed.map(|block| TimeMs(block.header.time.0.saturating_sub(self.ahead_max_ms)));
         retry.into_iter().chain(delayed).min()
@@ -452,7 +454,8 @@ impl ChainTracker {
             };
             let subject = Subject::of_certificate(&certificate);
 
-            // The Raft leader has deceived this validator. The caller replaces the block.
+            // Raft delivered a different block than the certified one, and the agreement has not
+            // decided yet. Do not halt: the caller will replace the block.
             if subject.block != front.block && !front.is_agreed {
                 break;
             }
@@ -565,7 +568,7 @@ impl ChainTracker {
             let Some(block) = self.unfinal.get(index) else {
                 break;
             };
-            if block.asked {
+            if block.is_vote_requested {
                 continue;
             }
             if !block.is_agreed || self.is_early(now, &block.header) {
@@ -576,7 +579,7 @@ impl ChainTracker {
                     .map(|vote| ChainAction::SignAndSendVote { vote }),
             );
             if let Some(block) = self.unfinal.get_mut(index) {
-                block.asked = true;
+                block.is_vote_requested = true;
             }
         }
         actions

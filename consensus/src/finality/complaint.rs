@@ -87,8 +87,8 @@ pub fn complaints_needed(validators: usize) -> usize {
 /// one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Suspension {
-    /// The earliest complaint, with the lowest count of all. A Byzantine accuser can therefore not
-    /// prolong the suspension.
+    /// The earliest complaint, with its `count` replaced by the lowest among all complaints. A
+    /// Byzantine accuser therefore cannot prolong the suspension.
     pub complaint: Complaint,
     pub accusers: BTreeSet<NodeId>,
 }

@@ -93,8 +93,8 @@ pub enum Proof {
     /// correct. A hardware memory error can also cause a wrong result, so a validator is penalised
     /// only after two independent re-executions confirm the fault.
     NeedsExecution,
-    /// The signatures are valid, but the evidence relies on the word of other validators. It never
-    /// costs stake.
+    /// The signatures are valid, but the evidence relies on the claims of other validators. It
+    /// never costs stake.
     Testimony,
 }
 
@@ -128,8 +128,8 @@ pub enum EvidenceError {
 }
 
 impl From<Equivocation> for Evidence {
-    fn from(shown: Equivocation) -> Self {
-        match shown {
+    fn from(equivocation: Equivocation) -> Self {
+        match equivocation {
             Equivocation::Votes { first, second } => Self::DoubleVote { first, second },
             Equivocation::Headers { first, second } => Self::DoubleHeader { first, second },
         }
@@ -223,7 +223,7 @@ impl Evidence {
             Self::DoubleHeader { first, second } => double_header(first, second, set, context),
             Self::RefutedVote { vote, own } => {
                 signed_vote(vote, set, context)?;
-                contradiction(
+                ensure_conflict(
                     vote.vote.commitment != own.hash(),
                     "the vote and the re-execution",
                 )?;
@@ -238,13 +238,13 @@ impl Evidence {
                 own,
             } => {
                 let subject = certified(certificate, set, context)?;
-                related(
+                ensure_related(
                     subject.height == header.height,
                     "the certificate and the header",
                 )?;
                 let differs = subject.block != header.id()
                     || own.as_ref().map(Commitment::hash) != Some(subject.commitment);
-                contradiction(differs, "the certificate and the re-execution")?;
+                ensure_conflict(differs, "the certificate and the re-execution")?;
                 Ok(Finding {
                     culprits: Vec::new(),
                     proof: Proof::NeedsExecution,
@@ -254,7 +254,7 @@ impl Evidence {
                 conflicting_finals(first, second, set, context)
             }
             Self::NoQuorum { votes } => no_quorum(votes, set, context),
-            Self::Complaints { complaints } => upheld(complaints, set, context),
+            Self::Complaints { complaints } => verify_complaints(complaints, set, context),
             Self::SplitOrder { first, second } => split_order(first, second, set, context),
         }
     }
@@ -271,11 +271,11 @@ fn double_vote(
     signed_vote(second, set, context)?;
     let one = Subject::of_vote(&first.vote);
     let other = Subject::of_vote(&second.vote);
-    related(
+    ensure_related(
         first.vote.validator == second.vote.validator && one.key() == other.key(),
         WHAT,
     )?;
-    contradiction(one != other, WHAT)?;
+    ensure_conflict(one != other, WHAT)?;
     Ok(Finding {
         culprits: vec![first.vote.validator],
         proof: Proof::Complete,
@@ -291,11 +291,11 @@ fn double_header(
     const WHAT: &str = "the two headers";
     signed_header(first, set, context)?;
     signed_header(second, set, context)?;
-    related(
+    ensure_related(
         header_key(&first.header) == header_key(&second.header),
         WHAT,
     )?;
-    contradiction(first.header != second.header, WHAT)?;
+    ensure_conflict(first.header != second.header, WHAT)?;
     Ok(Finding {
         culprits: vec![first.header.proposer],
         proof: Proof::Complete,
@@ -323,8 +323,8 @@ fn conflicting_finals(
     const WHAT: &str = "the two certificates";
     let one = certified(first, set, context)?;
     let other = certified(second, set, context)?;
-    related(one.height == other.height, WHAT)?;
-    contradiction(
+    ensure_related(one.height == other.height, WHAT)?;
+    ensure_conflict(
         one.block != other.block || one.commitment != other.commitment,
         WHAT,
     )?;
@@ -353,23 +353,24 @@ fn no_quorum(
     let mut subjects = Vec::new();
     for vote in votes {
         signed_vote(vote, set, context)?;
-        related(voters.insert(vote.vote.validator), WHAT)?;
+        ensure_related(voters.insert(vote.vote.validator), WHAT)?;
         subjects.push(Subject::of_vote(&vote.vote));
     }
-    related(
+    ensure_related(
         subjects
             .windows(2)
             .all(|pair| matches!(pair, [a, b] if a.key() == b.key())),
         WHAT,
     )?;
 
-    // Even with all silent validators on its side, the best result must miss the quorum.
+    // The result with the most votes must miss the quorum, even if all remaining validators vote
+    // for it.
     let most = subjects
         .iter()
         .map(|subject| subjects.iter().filter(|other| *other == subject).count())
         .max();
     let silent = set.len().saturating_sub(votes.len());
-    contradiction(
+    ensure_conflict(
         most.unwrap_or(0).saturating_add(silent) < set.quorum(),
         WHAT,
     )?;
@@ -380,7 +381,7 @@ fn no_quorum(
     })
 }
 
-fn upheld(
+fn verify_complaints(
     complaints: &[SignedComplaint],
     set: &ValidatorSet,
     context: &ChainContext,
@@ -418,17 +419,17 @@ fn split_order(
     for voted in [first, second] {
         signed_header(&voted.header, set, context)?;
         signed_vote(&voted.vote, set, context)?;
-        related(voted.is_matching(), WHAT)?;
+        ensure_related(voted.is_matching(), WHAT)?;
     }
 
     let one = &first.vote.vote;
     let other = &second.vote.vote;
     let proposer = first.header.header.proposer;
-    related(
+    ensure_related(
         second.header.header.proposer == proposer && VoteKey::of(one) == VoteKey::of(other),
         WHAT,
     )?;
-    contradiction(
+    ensure_conflict(
         one.block != other.block && one.validator != other.validator,
         WHAT,
     )?;
@@ -446,9 +447,9 @@ pub(super) fn signed_vote(
     context: &ChainContext,
 ) -> Result<(), EvidenceError> {
     let validator = set.get(signed.vote.validator);
-    let sound = signed.vote.context == *context
+    let is_valid = signed.vote.context == *context
         && validator.is_some_and(|validator| signed.is_signed_by(&validator.key));
-    if sound {
+    if is_valid {
         Ok(())
     } else {
         Err(EvidenceError::Unsigned { what: "a vote" })
@@ -462,9 +463,9 @@ pub(super) fn signed_header(
     context: &ChainContext,
 ) -> Result<(), EvidenceError> {
     let proposer = set.get(signed.header.proposer);
-    let sound = signed.header.chain == context.chain
+    let is_valid = signed.header.chain == context.chain
         && proposer.is_some_and(|proposer| signed.is_signed_by(&proposer.key, context));
-    if sound {
+    if is_valid {
         Ok(())
     } else {
         Err(EvidenceError::Unsigned { what: "a header" })
@@ -484,7 +485,7 @@ fn certified(
     Ok(Subject::of_certificate(certificate))
 }
 
-fn related(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
+fn ensure_related(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
     if holds {
         Ok(())
     } else {
@@ -492,7 +493,7 @@ fn related(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
     }
 }
 
-fn contradiction(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
+fn ensure_conflict(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
     if holds {
         Ok(())
     } else {

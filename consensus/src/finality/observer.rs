@@ -63,7 +63,7 @@ struct Entry {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct PendingFetch {
     from: Height,
     to: Height,
     /// The block id, if only one body is missing and its header is known.
@@ -88,7 +88,7 @@ pub struct Observer {
     /// Highest height seen in a valid certificate.
     target: Height,
     applying: bool,
-    wanted: Option<Wanted>,
+    wanted: Option<PendingFetch>,
     refusals: Refusals,
     halt: HaltLatch,
 }
@@ -132,7 +132,7 @@ impl Observer {
         if self.halt.is_halted() {
             return Vec::new();
         }
-        if let Some(halt) = self.take(now, from, header, certificate) {
+        if let Some(halt) = self.on_certified_header(now, from, header, certificate) {
             return vec![halt];
         }
         self.advance(now)
@@ -150,11 +150,13 @@ impl Observer {
         if self.halt.is_halted() {
             return Vec::new();
         }
-        let known = self
+        let has_header = self
             .entries
             .get(&block.header.height)
             .is_some_and(|entry| entry.header == block.header);
-        if !known && let Some(halt) = self.take(now, from, block.header, certificate) {
+        if !has_header
+            && let Some(halt) = self.on_certified_header(now, from, block.header, certificate)
+        {
             return vec![halt];
         }
         let height = block.header.height;
@@ -221,7 +223,7 @@ impl Observer {
         self.entries.len()
     }
 
-    fn take(
+    fn on_certified_header(
         &mut self,
         now: TimeMs,
         from: NodeId,
@@ -325,7 +327,8 @@ impl Observer {
             return Err(Refusal::TooFarAhead);
         }
 
-        // If the header is not buffered, `take` has just rejected it and counted the rejection.
+        // If the header is not buffered, `on_certified_header` has just rejected it and counted the
+        // rejection.
         let entry = self
             .entries
             .get_mut(&height)
@@ -431,7 +434,7 @@ impl Observer {
 
     /// Returns the next range of blocks to fetch. This is the first gap in the buffered block
     /// bodies, limited to `BODY_WINDOW` heights above the tip.
-    fn find_wanted(&self, now: TimeMs) -> Option<Wanted> {
+    fn find_wanted(&self, now: TimeMs) -> Option<PendingFetch> {
         let limit = self
             .target
             .0
@@ -455,7 +458,7 @@ impl Observer {
         if let Some(before) = self.wanted {
             // Same gap as before, so keep its retry timer.
             if before.from == from {
-                return Some(Wanted {
+                return Some(PendingFetch {
                     to,
                     single,
                     ..before
@@ -466,7 +469,7 @@ impl Observer {
             if before.from < from && before.asked >= Some(from) {
                 let mut retry = before.retry;
                 retry.restart(now);
-                return Some(Wanted {
+                return Some(PendingFetch {
                     from,
                     to,
                     single,
@@ -485,7 +488,7 @@ impl Observer {
             GAP_GRACE_MS
         };
         let retry = Retry::blocks(now.plus_ms(grace));
-        Some(Wanted {
+        Some(PendingFetch {
             from,
             to,
             single,

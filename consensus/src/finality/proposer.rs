@@ -127,6 +127,7 @@ pub struct Proposer {
     signed: Option<(u64, Height)>,
     /// Term and height of the last block signed locally. Cleared when that block is executed.
     in_flight: Option<(u64, Height)>,
+    /// Whether the block in `in_flight` was ordered but did not extend the chain.
     rejected: bool,
     /// Number of transactions in the last proposal.
     last_size: usize,
@@ -232,10 +233,10 @@ impl Proposer {
 
     /// Returns the start and the length (in ms) of the delay before the next proposal.
     fn gap(&self, reason: ProposalReason, view: &ProposerView) -> (Option<TimeMs>, u64) {
-        let is_alone = view.unfinal == 0;
+        let is_pipeline_empty = view.unfinal == 0;
         if reason != ProposalReason::Work || view.waiting >= FULL_BATCH_TXS {
             (self.last_proposal, PROPOSAL_GAP_MS)
-        } else if !is_alone {
+        } else if !is_pipeline_empty {
             (self.last_proposal, BATCH_DELAY_MS)
         } else if view.waiting.saturating_mul(2) < self.last_size {
             (self.last_final, RESUBMIT_WAIT_MS)

@@ -456,6 +456,8 @@ impl<F: SignFile> SignLog<F> {
         if self.poisoned {
             return Err(SignLogError::Poisoned);
         }
+
+        // Stay poisoned unless every step below succeeds.
         self.poisoned = true;
         if self.records >= ROTATE_AT_RECORDS {
             self.rotate()?;

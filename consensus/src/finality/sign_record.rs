@@ -164,8 +164,8 @@ fn phase_byte(phase: Phase) -> u8 {
 
 fn unseal<'a>(bytes: &'a [u8], magic: &[u8; 8], previous: &Hash) -> Option<&'a [u8]> {
     let (body, found) = bytes.split_at_checked(BODY_BYTES)?;
-    let sound = found == checksum(previous, body).0 && body.starts_with(magic);
-    sound.then(|| &body[magic.len()..])
+    let is_valid = found == checksum(previous, body).0 && body.starts_with(magic);
+    is_valid.then(|| &body[magic.len()..])
 }
 
 fn read_header(bytes: &[u8]) -> Option<(PublicKey, Epoch, bool)> {

@@ -59,7 +59,7 @@ pub(crate) fn check_request<RT: AsyncRuntime>(
     }
 
     match request {
-        Request::Vote(asked) | Request::PreVote(asked) => match asked.last_log_id {
+        Request::Vote(request) | Request::PreVote(request) => match request.last_log_id {
             Some(last) if last.leader_id.term >= term => {
                 Err(InvalidRequest::CandidateAhead { term, last })
             }

@@ -26,7 +26,7 @@ const TIMEOUTS_PER_TERM: u32 = 4;
 /// After this many election timeouts without a leader, a suspended member may lead for one term. It
 /// may be the only member that can win, for example because it has the longest log.
 const LEADERLESS_TIMEOUTS: u32 = 5;
-/// A pre-vote request shows for this many election timeouts that its sender has no leader.
+/// A member counts as leaderless for this many election timeouts after its pre-vote request.
 const PRE_VOTE_TIMEOUTS: u32 = 2;
 /// Minimum interval between two unproven terms that are accepted from one member, while the voters
 /// stay the same.
@@ -93,16 +93,17 @@ pub struct Offence {
 }
 
 #[derive(Default)]
-struct Record {
+struct MemberConduct {
     offence: Option<Offence>,
     suspended_until: Duration,
     /// The term in which the member may lead although it is suspended.
     excepted_term: Option<u64>,
     unproven_claims: u32,
-    /// The last term counted against the member's rate limit, and the time at which the whole burst
-    /// is available again.
+    /// The last term that was counted against the member's rate limit.
     counted_term: u64,
+    /// When the member's rate limit will allow a full burst of terms again.
     burst_at: Duration,
+    /// When an unproven term was last accepted from the member.
     trusted_at: Option<Duration>,
     /// The time of the member's last pre-vote request.
     asked_at: Option<Duration>,
@@ -115,7 +116,7 @@ pub(crate) struct Conduct {
     led_at: Duration,
     /// The time by which all members know of the last change of voters or keys.
     settles_at: Duration,
-    members: BTreeMap<MemberId, Record>,
+    members: BTreeMap<MemberId, MemberConduct>,
 }
 
 impl Conduct {
@@ -152,9 +153,9 @@ impl Conduct {
         asking.map(|(member, _)| *member).collect()
     }
 
-    /// Suspends a member and returns the new record. An offence during a suspension counts only if
-    /// the member has been allowed to lead, and the offence is a new one or belongs to the term
-    /// that it may lead.
+    /// Suspends a member and returns the new offence. During a running suspension, returns `None`
+    /// unless the member has been granted an exception to lead a term. Even then, a repeat of the
+    /// last offence counts only if it happened in that term.
     pub(crate) fn suspend(
         &mut self,
         now: Duration,
@@ -177,13 +178,13 @@ impl Conduct {
         }
 
         // Each further offence lengthens the suspension.
-        let earlier = record.offence.as_ref().map_or(0, |last| last.count);
-        let remaining = SUSPENSION_BACKOFF.delay(earlier);
+        let earlier_offences = record.offence.as_ref().map_or(0, |last| last.count);
+        let remaining = SUSPENSION_BACKOFF.delay(earlier_offences);
         let offence = Offence {
             member,
             kind,
             term,
-            count: earlier.saturating_add(1),
+            count: earlier_offences.saturating_add(1),
             evidence,
             remaining,
         };
@@ -203,7 +204,7 @@ impl Conduct {
     }
 
     pub(crate) fn offences(&self, now: Duration) -> Vec<Offence> {
-        let at_now = |record: &Record| {
+        let at_now = |record: &MemberConduct| {
             Some(Offence {
                 remaining: record.suspended_until.saturating_sub(now),
                 ..record.offence.clone()?
@@ -219,7 +220,8 @@ impl Conduct {
     }
 
     /// Returns whether `member` may get votes and be followed in `term`. Only a minority of the
-    /// `voters` is barred at once: those with the longest remaining suspensions.
+    /// `voters` is barred at once: those with the longest remaining suspensions. If a suspended
+    /// member is allowed to lead, this records the exception for `term`.
     pub(crate) fn may_lead(
         &mut self,
         now: Duration,
@@ -286,8 +288,8 @@ impl Conduct {
         is_allowed
     }
 
-    /// Records a change of voters or keys. It can invalidate any member's proof, so each may soon
-    /// be trusted once more.
+    /// Records a change of voters or keys. Such a change can invalidate any member's proof, so each
+    /// member may report one more unproven term after [`LEDGER_LAG`].
     pub(crate) fn on_voters_changed(&mut self, now: Duration) {
         self.settles_at = now + LEDGER_LAG;
     }

@@ -25,15 +25,15 @@ const DELAY_MIN_MS: u64 = 250;
 const SPREAD_PER_VOTER: Backoff = Backoff::from_millis(200, 800);
 /// Time that a round of pre-votes gets before the next delay begins. A later grant still counts.
 const PRE_VOTE_PAUSE: Duration = Duration::from_millis(400);
-/// Time that a rival gets after this member's pre-vote, to win the others and ask for votes. That
-/// takes up to one and a half round trips.
+/// After granting a pre-vote, this member delays its own candidacy by this long. The other
+/// candidate needs up to one and a half round trips to collect its pre-votes and ask for votes.
 const HEAD_START: Duration = Duration::from_millis(900);
 
 /// The task that starts one member's elections.
 pub(crate) struct ElectionTimer<RT: AsyncRuntime> {
     pub(crate) config: GroupConfig,
     pub(crate) raft: Raft<RaftConfig<RT>, StateMachine<RT>>,
-    /// These are weak, so that this task does not keep the application's database open.
+    /// Weak references, so that this task does not keep the application's database open.
     pub(crate) gate: Weak<Gate>,
     pub(crate) elections: Weak<Elections>,
 }
@@ -74,7 +74,7 @@ impl<RT: AsyncRuntime> ElectionTimer<RT> {
         }
     }
 
-    /// Returns `None` once the group has stopped.
+    /// Decides whether an election is due. Returns `None` once the group has stopped.
     async fn check(&self) -> Option<Election> {
         let state = self.raft.with_raft_state(State::of::<RT>).await.ok()?;
         let gate = self.gate.upgrade()?;
@@ -101,7 +101,7 @@ impl<RT: AsyncRuntime> ElectionTimer<RT> {
     }
 }
 
-/// What the timer needs of Raft's state.
+/// The part of Raft's state that the timer reads.
 struct State {
     is_leader: bool,
     term: u64,

@@ -49,8 +49,9 @@ pub(crate) struct Elections {
     clock: Clock,
     /// The election timeout.
     pub(crate) timeout: Duration,
-    /// The term in which this member started. Its election is not worth waiting for: it was either
-    /// held before a restart, or it is term 1, in which every founder votes for itself.
+    /// The term in which this member started. The member does not wait for that term's election to
+    /// finish: the election was either held before a restart, or it is for term 1, in which every
+    /// founder votes for itself.
     pub(crate) first_term: u64,
     state: Mutex<State>,
 }
@@ -178,11 +179,12 @@ impl Elections {
         self.state.lock().highest.clone()
     }
 
-    /// Keeps a peer's proof if it is valid and opens a higher term, or says more about the same
-    /// term.
+    /// Stores a peer's proof if it is valid, and either opens a higher term or is a stronger proof
+    /// of the same term.
     pub(crate) fn learn(&self, proof: &Proof) {
-        // Within a term, pre-votes say the least. A resignation also lifts the lease, and votes
-        // also name the leader.
+        // For the same term, a proof by pre-votes is the weakest. A resignation is stronger,
+        // because it also lifts the lease. Votes are the strongest, because they also name the
+        // leader.
         let rank = |proof: &Proof| Some((proof.opens(), proof.stage, proof.resignation.is_none()));
         let is_higher = |state: &State| rank(proof) > state.highest.as_ref().and_then(rank);
 
@@ -197,8 +199,8 @@ impl Elections {
 
         // Check again, because another task may have learned a higher proof meanwhile.
         if is_higher(&state) {
-            // The store's next durable write is the vote for this term, and it makes this write
-            // durable too.
+            // This write needs no fsync. The store's next durable write is the vote for this term,
+            // which makes this one durable too.
             let mut batch = WriteBatch::new();
             let put = MetaTable::new(Arc::clone(&self.kv), self.group).put(
                 &mut batch,
@@ -301,7 +303,11 @@ impl Elections {
                 grants.insert(from, grant);
                 // This member's own pre-vote is not in `grants`.
                 let has_won = stage == Stage::PreVote && grants.len() >= voters.len() / 2;
-                if has_won && state.pre_elected.is_none_or(|(won, _)| won < term) {
+                if has_won
+                    && state
+                        .pre_elected
+                        .is_none_or(|(won_term, _)| won_term < term)
+                {
                     state.pre_elected = Some((term, self.now()));
                 }
             }
@@ -391,7 +397,7 @@ impl Elections {
         if stage == Stage::PreVote
             && state
                 .pre_elected
-                .is_some_and(|(won, at)| won == term && now < at + self.timeout)
+                .is_some_and(|(won_term, at)| won_term == term && now < at + self.timeout)
         {
             return Err(RpcError::AlreadyCandidate { me: self.me, term });
         }
@@ -453,9 +459,9 @@ impl Elections {
     /// in different terms cannot elect a leader. Where voters can change, an unproven term is
     /// therefore accepted at a very low rate.
     ///
-    /// Among three voters, the attestation and this member's signature are a new proof. The third
-    /// voter therefore need not trust this member in turn, and a liar can use up only its own rate
-    /// limit.
+    /// With three voters, the attestation and this member's signature form a new proof. The third
+    /// voter therefore need not trust this member in turn, and a lying member can use up only its
+    /// own rate limit.
     pub(crate) fn check_reported(
         &self,
         term: u64,

@@ -109,15 +109,17 @@ pub(crate) enum Response<RT: AsyncRuntime> {
 }
 
 impl<RT: AsyncRuntime> Response<RT> {
-    /// Returns the responder's Raft vote if it rejects a request that had the vote `asked`. The
-    /// requester must adopt that vote if it is higher than its own.
-    pub(crate) fn rejecting_vote(&mut self, asked: &Vote) -> Option<&mut Vote> {
+    /// Returns the responder's Raft vote if this response rejects a request that carried
+    /// `request_vote`. The requester must adopt the returned vote if it is higher than its own.
+    pub(crate) fn rejecting_vote(&mut self, request_vote: &Vote) -> Option<&mut Vote> {
         match self {
             Self::Vote(response) | Self::PreVote(response) => {
                 (!response.vote_granted).then_some(&mut response.vote)
             }
             Self::Append(AppendEntriesResponse::HigherVote(vote)) => Some(vote),
-            Self::Snapshot(response) => (response.vote != *asked).then_some(&mut response.vote),
+            Self::Snapshot(response) => {
+                (response.vote != *request_vote).then_some(&mut response.vote)
+            }
             Self::Append(_) | Self::TransferLeader(_) | Self::Refused(_) => None,
         }
     }

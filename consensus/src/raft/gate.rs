@@ -37,8 +37,8 @@ pub(crate) struct Gate {
     refused: Mutex<Option<Refused>>,
     heard: AtomicU64,
     read_only: AtomicBool,
-    /// Held from the check of a leader's request against the local log until Raft has queued the
-    /// request.
+    /// Serialises a leader's requests. It is held from the check against the local log until Raft
+    /// has queued the request.
     pub(crate) order: futures::lock::Mutex<()>,
 }
 
@@ -92,14 +92,14 @@ impl Gate {
         me: MemberId,
         is_leader: bool,
     ) -> Result<(), RpcError> {
-        let is_written = match request {
+        let needs_write = match request {
             Request::Vote(_) | Request::PreVote(_) | Request::Snapshot { .. } => true,
             // Allow heartbeats, so that the member still knows who the leader is. Storing a new
             // term takes only a few bytes.
             Request::Append(append) => !append.entries.is_empty(),
             Request::TransferLeader(transfer) => *transfer.to_node_id() == me,
         };
-        if is_written && !is_leader && self.is_read_only() {
+        if needs_write && !is_leader && self.is_read_only() {
             return Err(RpcError::ReadOnly { me });
         }
         Ok(())
@@ -134,6 +134,7 @@ impl Gate {
     ) -> Result<(), RpcError> {
         let leader = append.vote.leader_id.voted_for;
         let check = |entry: &Entry| match (&entry.payload, &self.entry_policy) {
+            // Accept entries that are already stored or committed without a check.
             _ if local.has(&entry.log_id)
                 || Some(entry.log_id.index) <= local.committed.map(|id| id.index) =>
             {
@@ -150,8 +151,11 @@ impl Gate {
 
         // A leader stays refused for as long as its refused entry fails the check.
         let mut refused = self.refused.lock();
-        if let Some(known) = refused.as_ref().filter(|known| known.leader == append.vote) {
-            check(&known.entry)?;
+        if let Some(earlier) = refused
+            .as_ref()
+            .filter(|earlier| earlier.leader == append.vote)
+        {
+            check(&earlier.entry)?;
         }
         *refused = None;
 

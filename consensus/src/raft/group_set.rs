@@ -176,9 +176,9 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     /// [`STEP_DOWN_MAX`]. Returns `true` if the node no longer leads any group.
     pub async fn step_down_all(&self) -> bool {
         let groups = self.ids().into_iter().filter_map(|id| self.get(id));
-        let handed =
+        let results =
             join_all(groups.map(|group| async move { group.step_down(STEP_DOWN_MAX).await })).await;
-        handed.into_iter().all(|is_without| is_without)
+        results.into_iter().all(|has_stepped_down| has_stepped_down)
     }
 
     /// Applies [`Group::set_read_only`] to all groups, including those started later.

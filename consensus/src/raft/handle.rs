@@ -194,7 +194,7 @@ impl<RT: AsyncRuntime> Group<RT> {
         }
 
         let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
-        let place = InFlightSlot(&self.in_flight);
+        let slot = InFlightSlot(&self.in_flight);
         if before >= MAX_PROPOSALS_IN_FLIGHT {
             return Err(ProposeError::Busy {
                 in_flight: before,
@@ -203,7 +203,7 @@ impl<RT: AsyncRuntime> Group<RT> {
         }
 
         let written = self.raft.client_write(Opaque(entry)).await;
-        drop(place);
+        drop(slot);
         match written {
             Ok(written) => Ok(Proposed {
                 position: position(&written.log_id),
@@ -295,11 +295,11 @@ impl<RT: AsyncRuntime> Group<RT> {
     /// Returns whether this node is the leader and has applied all entries of earlier terms. Only
     /// then may it propose entries that depend on the current state.
     pub fn is_ready_leader(&self) -> bool {
-        let now = self.leadership();
-        now.is_leader
+        let leadership = self.leadership();
+        leadership.is_leader
             && self
                 .last_applied()
-                .is_some_and(|applied| applied.term == now.term)
+                .is_some_and(|applied| applied.term == leadership.term)
     }
 
     /// Returns the position of the last applied entry.
@@ -348,7 +348,7 @@ impl<RT: AsyncRuntime> Group<RT> {
 
         let transfer = async {
             if self.transfer_leader(to).await.is_ok() {
-                self.another_leads().await;
+                self.wait_for_other_leader().await;
             }
         };
         if RaftConfig::<RT>::timeout(within, transfer).await.is_err() {
@@ -378,10 +378,13 @@ impl<RT: AsyncRuntime> Group<RT> {
         best.map(|(.., Reverse(member))| member)
     }
 
-    async fn another_leads(&self) {
+    async fn wait_for_other_leader(&self) {
         let mut watch = self.watch();
-        while let Some(now) = watch.changed().await {
-            if now.leader.is_some_and(|leader| leader != self.config.me) {
+        while let Some(leadership) = watch.changed().await {
+            if leadership
+                .leader
+                .is_some_and(|leader| leader != self.config.me)
+            {
                 return;
             }
         }

@@ -50,10 +50,10 @@ impl<RT: AsyncRuntime> LeadershipWatch<RT> {
     pub async fn changed(&mut self) -> Option<Leadership> {
         loop {
             // Do not hold the guard across an await, because it blocks openraft's writes.
-            let now = Leadership::of(&self.receiver.borrow_and_update());
-            if self.last != Some(now) {
-                self.last = Some(now);
-                return Some(now);
+            let current = Leadership::of(&self.receiver.borrow_and_update());
+            if self.last != Some(current) {
+                self.last = Some(current);
+                return Some(current);
             }
             self.receiver.changed().await.ok()?;
         }

@@ -56,10 +56,10 @@ impl Local {
     /// Rewrites a well-formed append so that it can neither change committed entries nor commit
     /// beyond the log.
     ///
-    /// A conflict is no offence. A Byzantine leader can commit different entries on different
-    /// members, and an honest leader then inherits one of these orders. The part of the append that
-    /// covers committed entries is dropped instead of refused, so that this member keeps counting
-    /// towards the quorum.
+    /// A conflict with committed entries is not an offence. A Byzantine leader can commit different
+    /// entries on different members, and an honest successor inherits one of these logs. The part
+    /// of the append that covers committed entries is dropped instead of refused, so that this
+    /// member keeps counting towards the quorum.
     pub(crate) fn fit<RT: AsyncRuntime>(
         &self,
         append: &mut AppendEntriesRequest<RaftConfig<RT>>,
@@ -117,8 +117,8 @@ impl Local {
         Ok(())
     }
 
-    /// Gives the entries after the committed one at least its term, because terms must not decrease
-    /// along the log.
+    /// Raises the term of each entry after the local commit index to at least that of the last
+    /// committed entry, because terms must not decrease along the log.
     ///
     /// Only a leader that has inherited the other side of a split order has such entries. If this
     /// member refused them, that leader might never commit again.

@@ -168,7 +168,7 @@ impl<RT: AsyncRuntime> Client<RT> {
         }
     }
 
-    /// Checks everything in a response that openraft would believe.
+    /// Validates a response before openraft sees it, because openraft trusts every field.
     fn verify(
         &mut self,
         request: &Request<RT>,
@@ -176,8 +176,8 @@ impl<RT: AsyncRuntime> Client<RT> {
         sent_at: Duration,
     ) -> Result<Response<RT>, RpcError> {
         let (mut response, proof, grant) = body;
-        let asked = *request.vote();
-        let term = asked.leader_id.term;
+        let request_vote = *request.vote();
+        let term = request_vote.leader_id.term;
         let peer = self.target;
         let elections = &self.elections;
         let invalid = |what: &'static str| {
@@ -185,17 +185,17 @@ impl<RT: AsyncRuntime> Client<RT> {
             Err(elections.suspend_for(peer, OffenceKind::InvalidFrame, term, evidence))
         };
 
-        if let Some(vote) = response.rejecting_vote(&asked) {
+        if let Some(vote) = response.rejecting_vote(&request_vote) {
             let reported = vote.leader_id.term;
             let candidate = vote.leader_id.voted_for;
-            if asked.committed && reported <= term {
+            if request_vote.committed && reported <= term {
                 return invalid("a rejection that has no higher term");
             }
             let own_term = term.saturating_sub(matches!(request, Request::PreVote(_)).into());
             elections.check_reported(reported, peer, own_term, proof.as_ref(), grant)?;
 
-            // Only the term is proven. A committed vote would install a leader, and a vote for this
-            // member would make it a candidate.
+            // Pass on only the term, which is all that is proven. A committed vote would make
+            // openraft accept a leader, and a vote for this member would make it a candidate.
             *vote = Vote::new(
                 reported,
                 if candidate == self.me.member {
@@ -218,7 +218,7 @@ impl<RT: AsyncRuntime> Client<RT> {
             }
             (Request::Vote(_), Response::Vote(granted)) => {
                 elections.on_grant(Stage::Vote, term, peer, grant, sent_at)?;
-                granted.vote = asked;
+                granted.vote = request_vote;
             }
             (Request::Append(append), Response::Append(appended)) => match appended {
                 AppendEntriesResponse::PartialSuccess(_) => return invalid("a partial success"),
@@ -238,7 +238,7 @@ impl<RT: AsyncRuntime> Client<RT> {
                         0
                     };
                     elections.conduct(|conduct, now| conduct.on_led(now));
-                    self.accepted = Some(asked);
+                    self.accepted = Some(request_vote);
                 }
             },
             _ => {}

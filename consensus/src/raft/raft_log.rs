@@ -122,8 +122,8 @@ impl RaftLog {
         entries: impl IntoIterator<Item = Entry>,
         done: DurableCallback,
     ) -> Result<(), LogError> {
-        let mut held = self.lock();
-        let mut head = held.clone();
+        let mut stored_head = self.lock();
+        let mut head = stored_head.clone();
         let mut batch = WriteBatch::new();
 
         for entry in entries {
@@ -158,14 +158,14 @@ impl RaftLog {
             }
         }
 
-        *held = head;
+        *stored_head = head;
         Ok(())
     }
 
     /// Removes all entries after `index` (all entries, if `None`).
     pub(crate) fn truncate_after(&self, index: Option<u64>) -> Result<(), LogError> {
-        let mut held = self.lock();
-        let mut head = held.clone();
+        let mut stored_head = self.lock();
+        let mut head = stored_head.clone();
         let keep_to = index
             .map_or(head.first, |index| index.saturating_add(1))
             .max(head.first);
@@ -190,18 +190,18 @@ impl RaftLog {
 
         self.meta.put(&mut batch, HEAD, "head", &head)?;
         self.kv.write(&batch)?;
-        *held = head;
+        *stored_head = head;
         Ok(())
     }
 
     /// Removes all entries up to and including `upto`. After a snapshot is installed, `upto` may be
     /// beyond the end of the log.
     pub(crate) fn purge(&self, upto: LogPosition) -> Result<(), LogError> {
-        let mut held = self.lock();
+        let mut stored_head = self.lock();
 
         // Each round removes one page and leaves a consistent log.
         loop {
-            let mut head = held.clone();
+            let mut head = stored_head.clone();
             if head.purged.is_some_and(|purged| purged.index >= upto.index) {
                 return Ok(());
             }
@@ -225,18 +225,19 @@ impl RaftLog {
                 head.last = None;
                 head.last_hash = head.before_first;
             } else {
-                let last_gone = position(&self.read_one(&held, stop.saturating_sub(1))?.log_id);
-                head.before_first = self.hash_before(&held, stop)?;
+                let last_gone =
+                    position(&self.read_one(&stored_head, stop.saturating_sub(1))?.log_id);
+                head.before_first = self.hash_before(&stored_head, stop)?;
                 head.purged = Some(last_gone);
                 head.first = stop;
             }
 
-            for index in held.first..stop {
+            for index in stored_head.first..stop {
                 batch.delete(Table::RaftLog, self.entry_key(index));
             }
             self.meta.put(&mut batch, HEAD, "head", &head)?;
             self.kv.write(&batch)?;
-            *held = head;
+            *stored_head = head;
         }
     }
 

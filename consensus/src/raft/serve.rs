@@ -78,20 +78,23 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         frame: &[u8],
     ) -> Result<ResponseBody<RT>, RpcError> {
         let (request, proof) = self.admit(from, lane, frame)?;
-        let here = Leadership::of(&self.raft.server_metrics().borrow_watched());
+        let leadership = Leadership::of(&self.raft.server_metrics().borrow_watched());
         self.gate
-            .check_writable(&request, self.elections.me, here.is_leader)?;
+            .check_writable(&request, self.elections.me, leadership.is_leader)?;
 
-        let asked = *request.vote();
+        let request_vote = *request.vote();
         let proof = proof.as_ref();
         let (mut response, grant) = match request {
             Request::Vote(request) => {
-                let (response, grant) = self.vote(Stage::Vote, request, here.term, proof).await?;
+                let (response, grant) = self
+                    .vote(Stage::Vote, request, leadership.term, proof)
+                    .await?;
                 (Response::Vote(response), grant)
             }
             Request::PreVote(request) => {
-                let (response, grant) =
-                    self.vote(Stage::PreVote, request, here.term, proof).await?;
+                let (response, grant) = self
+                    .vote(Stage::PreVote, request, leadership.term, proof)
+                    .await?;
                 (Response::PreVote(response), grant)
             }
             Request::Append(append) => (Response::Append(self.append(append, proof).await?), None),
@@ -112,13 +115,17 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             Request::TransferLeader(transfer) => (self.transfer(transfer, proof).await?, None),
         };
 
-        // A rejection carries the proof of this member's term, so that the sender can believe it.
+        // A rejection carries the proof of this member's term, so that the requester can adopt it.
         let own_term = response
-            .rejecting_vote(&asked)
+            .rejecting_vote(&request_vote)
             .map(|vote| vote.leader_id.term);
-        let proof = own_term.and_then(|_| self.elections.highest());
-        // A pre-vote names the term after the requester's, so an equal term can be news too.
-        let new_term = own_term.filter(|term| *term >= asked.leader_id.term);
+        let proof = match own_term {
+            Some(_) => self.elections.highest(),
+            None => None,
+        };
+        // Attest an equal term too. A pre-vote names the term after the requester's own, so that
+        // term can be new to the requester.
+        let new_term = own_term.filter(|term| *term >= request_vote.leader_id.term);
         let attestation = new_term.and_then(|term| self.elections.attest(term, from));
         Ok((response, proof, grant.or(attestation)))
     }
@@ -206,8 +213,8 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
                 .check_election_over(term, own.leader_id.term, vote_age)?;
             self.raft.pre_vote(request).await.map_err(RpcError::raft)?
         } else if self.elections.has_voted(term, candidate) {
-            // Raft would restart its election timer, so repeated requests could postpone the next
-            // election indefinitely.
+            // Answer a repeated request without Raft, which would restart its election timer.
+            // Repeated requests could then postpone the next election indefinitely.
             VoteResponse {
                 vote: request.vote,
                 vote_granted: true,

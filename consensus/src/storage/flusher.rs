@@ -12,7 +12,7 @@ use crate::storage::{DurableCallback, FatalHandler, StoreError, SyncTime};
 
 /// Maximum number of writes waiting for an fsync. Further writers block until the queue drains.
 const QUEUE_LEN: usize = 4096;
-/// An older fsync says nothing about the disk's current speed.
+/// Only fsyncs that ended within this time count towards the disk's current speed.
 const RECENT: Duration = Duration::from_secs(300);
 
 /// Queues durability callbacks and completes all pending ones with a single sync.

@@ -30,8 +30,8 @@ pub(super) fn take(source: &Path, target: &Path) -> io::Result<()> {
 
 fn copy_if_stable(source: &Path, target: &Path) -> io::Result<bool> {
     let before = listing(source)?;
-    // In reverse order, a marker file or a manifest is copied before the numbered files that it
-    // describes.
+    // Copy in reverse name order, so that marker files and the manifest come before the numbered
+    // files that they describe.
     for name in before.keys().rev() {
         let is_immutable = name.ends_with(".sst") || name.ends_with(".blob");
         if !is_immutable || fs::hard_link(source.join(name), target.join(name)).is_err() {
@@ -49,7 +49,8 @@ fn listing(folder: &Path) -> io::Result<BTreeMap<String, Option<u64>>> {
         let name = entry.file_name().to_string_lossy().into_owned();
         let metadata = entry.metadata()?;
         let manifest_bytes = name.starts_with("MANIFEST-").then_some(metadata.len());
-        // Closing the lock file would release the lock, if this process held it.
+        // Skip the lock file. Opening and closing it would release the lock if this process holds
+        // it.
         if metadata.is_file() && name != "LOCK" {
             files.insert(name, manifest_bytes);
         }

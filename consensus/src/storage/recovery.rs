@@ -97,8 +97,9 @@ fn refuse_lost_families(
 
 /// Like [`verify`], but also drops a torn tail of the manifest. The database must not be in use.
 ///
-/// RocksDB accepts a manifest whose last record is short, but not one whose last record ends in
-/// unwritten sectors. So this removes their zeros, and puts them back if that does not help.
+/// RocksDB accepts a manifest whose last record is truncated, but not one whose last record ends in
+/// unwritten (zeroed) sectors. This function therefore truncates the trailing zeros, and restores
+/// them if the database is still damaged.
 pub fn recover(
     path: &Path,
     options: &Options,

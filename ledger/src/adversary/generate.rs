@@ -33,8 +33,8 @@ pub(super) fn table() -> impl Iterator<Item = (&'static str, &'static Value)> {
 pub(super) struct Generator<'a> {
     rng: &'a mut ChaCha8Rng,
     world: &'a World,
-    /// The step to which the new one relates: usually the last one, and otherwise any that is
-    /// executed or in the mempool.
+    /// The earlier step that the new one builds on. It is usually the last step, and otherwise any
+    /// step that has been executed or is in the mempool.
     related: &'a Step,
 }
 
@@ -42,7 +42,11 @@ impl<'a> Generator<'a> {
     pub(super) fn new(rng: &'a mut ChaCha8Rng, world: &'a World) -> Self {
         let last = &world.history[world.history.len() - 1].0;
         let is_last = !last.sender.is_honest && rng.random_ratio(5, 8);
-        let related = if is_last { last } else { seen(rng, world) };
+        let related = if is_last {
+            last
+        } else {
+            random_visible_step(rng, world)
+        };
         Self {
             rng,
             world,
@@ -69,8 +73,8 @@ impl<'a> Generator<'a> {
             _ => self.value(&SCHEMA),
         };
 
-        let is_same = !self.related.sender.is_honest && self.rng.random();
-        let sender = if is_same {
+        let is_same_sender = !self.related.sender.is_honest && self.rng.random();
+        let sender = if is_same_sender {
             self.related.sender
         } else {
             self.member()
@@ -125,7 +129,7 @@ impl<'a> Generator<'a> {
         if self.rng.random_ratio(3, 4) {
             self.related
         } else {
-            seen(self.rng, self.world)
+            random_visible_step(self.rng, self.world)
         }
     }
 
@@ -214,7 +218,8 @@ impl<'a> Generator<'a> {
         self.value(schema)
     }
 
-    /// Returns a value of a type whose schema says too little, or `None` for any other type.
+    /// Generates a value for a named type whose schema is too loose to give a plausible one.
+    /// Returns `None` for any other type.
     fn of_type(&mut self, name: &str) -> Option<Value> {
         let counters = || query::globals(&self.world.state).unwrap().counters;
         let rng = &mut *self.rng;
@@ -271,8 +276,9 @@ impl<'a> Generator<'a> {
     }
 }
 
-/// Returns an executed step, or an honest step that is still in the mempool.
-fn seen<'a>(rng: &mut ChaCha8Rng, world: &'a World) -> &'a Step {
+/// Picks a random step that the coalition can see: an executed step, or an honest step that is
+/// still in the mempool.
+fn random_visible_step<'a>(rng: &mut ChaCha8Rng, world: &'a World) -> &'a Step {
     let pending = SCRIPT
         .get(world.scenes)
         .into_iter()

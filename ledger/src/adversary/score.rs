@@ -12,8 +12,8 @@ use crate::query;
 use crate::state::{StateError, StateRead, decode_record, keyspace};
 use crate::types::{AccountId, Disaster, Hash, NodeId, Purpose, Region, TimeMs, Uftns};
 
-// The stated caps per account and day. They are repeated here, so that the ledger does not judge
-// itself.
+// The documented caps per account and day. They are duplicated here, so that the check does not
+// depend on the ledger's own constants.
 const FAUCET_CAP: Uftns = Uftns::ftns(100);
 const ACCESS_FUND_CAP: Uftns = Uftns::ftns(200);
 /// The least that moving a rank by a thousandth of a star may cost, in uFTNS. Against a prior of 1
@@ -48,7 +48,8 @@ impl Objective {
 /// The difference between a world and the idle world. Amounts are in uFTNS.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Score {
-    /// The coalition's profit after subtracting `gifts`. The cost of the attack is its negative.
+    /// The coalition's profit after subtracting `gifts`. A negative value is the cost of the
+    /// attack.
     pub(super) gain: i128,
     /// What the coalition took from the faucet, within its cap.
     gifts: i128,
@@ -169,7 +170,7 @@ impl Books {
         locked.extend(
             query::awards(state, first, all)?
                 .iter()
-                .map(|(_, it)| (it.terms.to, it.locked())),
+                .map(|(_, award)| (award.terms.to, award.locked())),
         );
         locked.retain(|(owner, _)| is_member(owner));
         wealth += locked
@@ -179,7 +180,7 @@ impl Books {
 
         let ranks = query::listings(state, first, all)?
             .iter()
-            .map(|(id, it)| (*id, it.rating.rank_milli()))
+            .map(|(id, listing)| (*id, listing.rating.rank_milli()))
             .collect();
         let mut priority_milli = 0;
         for (opener, purpose) in tasks {
@@ -205,7 +206,7 @@ impl Books {
             .holdings
             .iter()
             .zip(&idle.holdings)
-            .map(|((held, name), (due, _))| (due - held, *name));
+            .map(|((held, name), (idle_held, _))| (idle_held - held, *name));
 
         let unrated = Rating::default().rank_milli();
         let shifts = self

@@ -255,10 +255,15 @@ impl Search {
         };
 
         match &action {
-            // One burst fills a lane of the due queue. More delay it only in proportion to their
-            // fees, and are slow to run.
+            // Allow only one burst of copies per sequence. One is enough to fill a lane of the due
+            // queue; more would delay it only in proportion to their fees, and are slow to run.
             Action::Send(step)
-                if step.copies > 1 && next.world.history.iter().any(|(it, _)| it.copies > 1) =>
+                if step.copies > 1
+                    && next
+                        .world
+                        .history
+                        .iter()
+                        .any(|(earlier, _)| earlier.copies > 1) =>
             {
                 return None;
             }
@@ -318,7 +323,8 @@ impl Search {
         }
 
         count.executed += 1;
-        // Without this distinction, the elites would trade only dust, because that costs the least.
+        // Give cheap and costly steps separate niches. Otherwise the elites would trade only dust,
+        // because that costs the least.
         let is_dust = prefix.score.gain - sequence.score.gain < 10_000;
         self.offer(sequence, (step.kind(), &sequence.written, is_dust), 2);
         self.offer(sequence, (step.kind(), step.sender.name), 32);

@@ -215,8 +215,8 @@ impl World {
         }
     }
 
-    /// Counts an honest party's transaction fee, and the market fee of a completed purchase, as no
-    /// loss.
+    /// Credits an honest party's transaction fee, and the market fee of a completed purchase, back
+    /// to it off the ledger, so that they do not count as a loss.
     fn excuse_fees(&mut self, payer: &Party, outcome: &Outcome) {
         let market_fee = match outcome {
             Outcome::Executed {

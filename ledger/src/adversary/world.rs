@@ -255,7 +255,8 @@ impl World {
         Some(sender)
     }
 
-    /// Returns the current keys of `account` that the side of `sender` holds.
+    /// Returns those current keys of `account` that are held by the side (honest or coalition) of
+    /// `sender`.
     fn keys(&self, sender: &Party, account: &AccountId) -> Vec<&'static SecretKey> {
         let policy = query::account(&self.state, account)
             .unwrap()
@@ -345,7 +346,8 @@ impl World {
     }
 }
 
-/// Returns a secret key, if the side of `sender` holds it.
+/// Returns the secret key for `key`, if its owner is on the same side (honest or coalition) as
+/// `sender`.
 pub(super) fn secret(sender: &Party, key: &PublicKey) -> Option<&'static SecretKey> {
     let owner = PARTIES.iter().find(|party| party.key.public() == *key)?;
     (owner.is_honest == sender.is_honest).then_some(&owner.key)

@@ -74,8 +74,8 @@ pub(crate) fn run(
     }
 }
 
-/// Applies the operation, and adds the state fees to `paid`. The envelope's stays paid if the
-/// operation is rejected.
+/// Applies the operation, and adds the state fees to `paid`. The state fee for the envelope stays
+/// paid if the operation is rejected.
 fn apply(
     working: &mut WorkingState<'_>,
     signed: &SignedTransaction,
@@ -222,7 +222,7 @@ fn policy_of<'a>(
         .map(Cow::Owned)
 }
 
-/// Counts the signatures of the current operators. That of a former operator does no harm.
+/// Checks that enough current operators have signed. Signatures of former operators are ignored.
 fn check_operators(operators: &Operators, signatures: &[KeyedSignature]) -> Result<(), Rejection> {
     let found = signatures
         .iter()
@@ -251,12 +251,12 @@ fn check_keys(
     }
 
     // Keys are in strictly ascending order, so no key is counted twice.
-    let own = signatures.len() as u64;
+    let signer_count = signatures.len() as u64;
     let threshold = u64::from(policy.threshold);
-    if own < threshold {
+    if signer_count < threshold {
         return Err(Rejection::BelowThreshold {
             account: *id,
-            found: own,
+            found: signer_count,
             threshold,
         });
     }
@@ -283,13 +283,13 @@ fn charge(
     }
     account.nonce = tx.nonce.saturating_add(1);
 
-    let own = account.balance;
+    let sender_balance = account.balance;
     let (payer, balance) = match tx.sponsor {
         Some(sponsor) => (sponsor, balance_of(working, &sponsor)?),
-        None => (tx.account, own),
+        None => (tx.account, sender_balance),
     };
     let funds = with_grant(working, signed, fee, balance)?;
-    let refused = refuse_fee(fee, tx.fee_limit, funds).err();
+    let refused = check_fee_payable(fee, tx.fee_limit, funds).err();
     // If the fee limit or the balance is too low, charge a partial fee. Validators have already
     // spent CPU time on the transaction.
     let paid = fee.min(tx.fee_limit).min(funds);
@@ -348,11 +348,11 @@ pub(crate) fn check_fee(
         fee.saturating_add(Quote::of(working, tx, growth::of_envelope(working, signed, fee)?)?.fee);
     let balance = balance_of(working, &tx.sponsor.unwrap_or(tx.account))?;
     let funds = with_grant(working, signed, fee, balance)?;
-    refuse_fee(fee, tx.fee_limit, funds)?;
+    check_fee_payable(fee, tx.fee_limit, funds)?;
     Ok((fee, funds))
 }
 
-fn refuse_fee(fee: Uftns, limit: Uftns, balance: Uftns) -> Result<(), Rejection> {
+fn check_fee_payable(fee: Uftns, limit: Uftns, balance: Uftns) -> Result<(), Rejection> {
     if fee > limit {
         return Err(Rejection::FeeLimit { fee, limit });
     }

@@ -85,9 +85,9 @@ impl Quote {
         })
     }
 
-    /// Prices the uncommitted changes of an operation that has succeeded. A scheduled action that a
-    /// stranger can cause needs no more than the overhead of the records that it replaces, so later
-    /// blocks are not priced.
+    /// Prices the uncommitted changes of an operation that has succeeded. The operation's scheduled
+    /// actions in later blocks are not priced: any that an arbitrary account can cause fits within
+    /// the overhead of the records that it replaces.
     pub(super) fn of_operation(
         working: &WorkingState<'_>,
         tx: &Transaction,
@@ -118,8 +118,9 @@ impl Quote {
     }
 }
 
-/// Returns whether an operation that succeeds pays no state fee. No price may delay an emergency
-/// measure, and a stranger cannot cause one. The faucet has its own daily cap.
+/// Returns whether a successful operation is exempt from the state fee. Emergency measures are
+/// exempt, because a price must not delay them and an arbitrary account cannot trigger them. The
+/// faucet has its own daily cap.
 const fn is_exempt(op: &Operation) -> bool {
     op.needs_operators()
         || matches!(

@@ -54,7 +54,7 @@ use crate::types::{AccountId, BlockId, Epoch, Hash, Height, NodeId, Round, TimeM
 use crate::working::WorkingState;
 use crate::working::leap::Leap;
 
-/// Least step by which block time may go back, in ms. It exceeds the clock skew that validators
+/// Minimum step by which block time may go back, in ms. It exceeds the clock skew that validators
 /// tolerate, so a step back needs a quorum whose clocks confirm it.
 pub const REWIND_MIN_MS: u64 = 20_000;
 

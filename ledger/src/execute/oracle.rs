@@ -46,13 +46,13 @@ impl SignatureOracle for KeyPointCache {
     }
 }
 
-/// Finds the index of the first invalid item by bisection. `hold` returns whether all items of a
-/// slice are valid.
+/// Finds the index of the first invalid item by bisection. `all_valid` returns whether all items of
+/// a slice are valid.
 ///
 /// Each slice is about half as long as the previous one. The search therefore checks at most about
 /// `2 * items.len()` items, regardless of how many are invalid.
-fn first_bad<T>(items: &[T], hold: impl Fn(&[T]) -> bool) -> Option<usize> {
-    if hold(items) {
+fn first_bad<T>(items: &[T], all_valid: impl Fn(&[T]) -> bool) -> Option<usize> {
+    if all_valid(items) {
         return None;
     }
     // Invariant: `rest` contains an invalid item, and all items before it are valid.
@@ -60,7 +60,7 @@ fn first_bad<T>(items: &[T], hold: impl Fn(&[T]) -> bool) -> Option<usize> {
     let mut rest = items;
     while rest.len() > 1 {
         let (left, right) = rest.split_at_checked(rest.len() >> 1)?;
-        if hold(left) {
+        if all_valid(left) {
             before = before.saturating_add(left.len());
             rest = right;
         } else {

@@ -159,8 +159,9 @@ impl ExemptNonces {
         )
     }
 
-    /// Returns whether one of them cannot execute until the nonce of `tx` is used.
-    fn wait_for(&self, tx: &Transaction) -> bool {
+    /// Returns whether an exempt transaction in the batch cannot execute until the nonce of `tx` is
+    /// used.
+    fn is_blocked_by(&self, tx: &Transaction) -> bool {
         self.0
             .range((tx.account, tx.nonce)..=(tx.account, u64::MAX))
             .next()
@@ -214,7 +215,7 @@ fn assess_one(
         authorized => authorized?,
     }
 
-    if !exempt.wait_for(tx) {
+    if !exempt.is_blocked_by(tx) {
         envelope::not_frozen(working, &tx.op)?;
     }
     let (fee, balance) = envelope::check_fee(working, signed)?;
@@ -243,7 +244,8 @@ pub fn urgency(
 ) -> Result<Urgency, StateError> {
     let tx = &signed.tx;
     let urgency = Urgency::claimed_by(&signed.tx.op);
-    // Only the operators can send a command, and one that fails still outranks older ones.
+    // Skip the dry run for a command: only the operators can send one, and even a failing one
+    // outranks older ones.
     if matches!(urgency, Urgency::None | Urgency::Order) {
         return Ok(urgency);
     }
@@ -289,8 +291,9 @@ pub fn invalid_signatures(
     }
 
     let invalid = |signed: &&SignedTransaction| {
-        let mut own = keyed(signed, signed.tx.signing_hash());
-        own.find(|(key, message, signature)| !oracle.verify(key, message, signature))
+        let mut signatures = keyed(signed, signed.tx.signing_hash());
+        signatures
+            .find(|(key, message, signature)| !oracle.verify(key, message, signature))
             .map(|(key, ..)| key)
     };
     all.iter().map(invalid).collect()
@@ -367,7 +370,7 @@ pub fn select(
             let account = signed.tx.account;
             let digests = digester.digests(&signed);
             let verdict = match admit(&working, &signed, &digests)? {
-                Err(Rejection::Frozen { .. }) if exempt.wait_for(&signed.tx) => Ok(()),
+                Err(Rejection::Frozen { .. }) if exempt.is_blocked_by(&signed.tx) => Ok(()),
                 verdict => verdict,
             };
 
@@ -379,7 +382,7 @@ pub fn select(
                         && selection
                             .included
                             .iter()
-                            .any(|it| it.tx.op.needs_operators());
+                            .any(|included| included.tx.op.needs_operators());
 
                     if is_second_command
                         || selection.included.len() >= MAX_TRANSACTIONS

@@ -11,7 +11,9 @@ use crate::state::{ChangeSet, MemoryState, keyspace};
 pub struct Importer {
     tip: Tip,
     records: ChangeSet,
+    /// Entries that the state root does not cover, such as the peaks of the block MMR.
     beside: ChangeSet,
+    /// The previous key, for checking that keys ascend.
     last: Vec<u8>,
     line: u64,
 }

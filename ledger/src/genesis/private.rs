@@ -18,8 +18,8 @@ use crate::types::{ChainId, MemberName, NetworkKind, NodeId, PERIOD_MS, TimeMs, 
 /// the faucet.
 const TREASURY: Uftns = Uftns::ftns(1_000_000_000);
 
-/// A simple majority may pay 5 % of the treasury per quarter. Members are often asleep, so every
-/// vote leaves them at least an hour. A vote still ends as soon as its result is certain.
+/// A simple majority may pay 5 % of the treasury per quarter. Members are often offline, so the
+/// voting period is at least an hour. A vote still ends as soon as its result is certain.
 const CONSTITUTION: Constitution = Constitution {
     treasury_limit: Uftns::ftns(50_000_000),
     min_quorum_ppm: 200_000,

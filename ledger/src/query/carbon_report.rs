@@ -27,7 +27,7 @@ use crate::types::{
 };
 
 const HOUR_MS: u64 = 3_600_000;
-/// Extra runs count up to this multiple of the baseline of the work that they come with. Nobody can
+/// Caps the stated emissions of extra runs at this multiple of the paid work's baseline. Nobody can
 /// verify them, so a requester could otherwise claim any emissions for the price of one part.
 const EXTRA_FACTOR_MAX: u64 = 32;
 

@@ -23,7 +23,7 @@ pub struct CreatedRecord {
 /// Calls `each` with the records that a plain member can create in any number: escrows, listings,
 /// purchases, proposals and votes. It reads one page at a time.
 pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecord)) -> Answer<()> {
-    let mut found = |creator: Option<AccountId>, key: &[u8], value: &[u8]| -> Answer<()> {
+    let mut report = |creator: Option<AccountId>, key: &[u8], value: &[u8]| -> Answer<()> {
         if let Some(creator) = creator {
             each(CreatedRecord {
                 creator,
@@ -35,26 +35,27 @@ pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecor
 
     visit(state, &[keyspace::ESCROWS], |key, value| {
         let escrow: Escrow = decode_record(key, value)?;
-        found(Some(escrow.manager), key, value)
+        report(Some(escrow.manager), key, value)
     })?;
     visit(state, Listing::PREFIX, |key, value| {
         let listing: Listing = decode_record(key, value)?;
-        found(Some(listing.seller), key, value)
+        report(Some(listing.seller), key, value)
     })?;
     visit(state, Purchase::PREFIX, |key, value| {
-        found(Purchase::buyer_in(key), key, value)
+        report(Purchase::buyer_in(key), key, value)
     })?;
     visit(state, Proposal::PREFIX, |key, value| {
         let proposal: Proposal = decode_record(key, value)?;
-        found(proposal.proposer, key, value)
+        report(proposal.proposer, key, value)
     })?;
     visit(state, VoteRecord::PREFIX, |key, value| {
-        found(VoteRecord::voter_in(key), key, value)
+        report(VoteRecord::voter_in(key), key, value)
     })
 }
 
-/// Returns the accounts of all temporary members, present and former. Blocks may be committed
-/// meanwhile: a member that leaves is found among the departed, which are read last.
+/// Returns the accounts of all temporary members, present and former. It is safe against blocks
+/// committed during the call: the departed members are read last, so a member that leaves meanwhile
+/// is still found.
 pub fn temporary_accounts(state: State<'_>) -> Answer<BTreeSet<AccountId>> {
     let present = super::members(state)?
         .into_iter()

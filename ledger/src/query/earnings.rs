@@ -29,7 +29,8 @@ pub fn dividends(state: State<'_>, id: &AccountId) -> Answer<Dividends> {
     let mut due = Uftns::ZERO;
     for holding in unpaid(account.holding, account.weight(), quarter.number) {
         due = due.saturating_add(
-            dividend(state, holding.quarter)?.map_or(Uftns::ZERO, |it| it.share(holding.low)),
+            dividend(state, holding.quarter)?
+                .map_or(Uftns::ZERO, |record| record.share(holding.low)),
         );
     }
 

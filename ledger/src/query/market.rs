@@ -37,19 +37,19 @@ pub fn purchases(
 /// Returns the listing from which an account bought the program `module`. Its tasks should name
 /// that listing. If there are several, returns the one with the lowest royalty.
 pub fn bought_program(state: State<'_>, buyer: &AccountId, module: &Hash) -> Answer<Option<Hash>> {
-    let mut found = Vec::new();
+    let mut offers = Vec::new();
     for (id, _) in purchases(state, buyer, PURCHASES_MAX)?
         .iter()
         .filter(|(_, bought)| bought.deliver_to.is_some())
     {
         let is_module = |listing: &Listing| matches!(listing.item, Item::Program(content) if content.hash == *module);
-        found.extend(
+        offers.extend(
             listing(state, id)?
                 .filter(is_module)
                 .map(|listing| (listing.terms.royalty_ppm, *id)),
         );
     }
-    Ok(found.into_iter().min().map(|(_, id)| id))
+    Ok(offers.into_iter().min().map(|(_, id)| id))
 }
 
 /// Returns up to `limit` awards ordered by id, starting at `from`.

@@ -31,8 +31,7 @@ pub fn locked_for_work(state: State<'_>, limit: usize) -> Answer<Uftns> {
     })))
 }
 
-/// Returns whether `purpose` determines the priority of the tasks for which `requester` declares
-/// it.
+/// Returns whether `purpose` is honoured in the scheduling priority when `requester` declares it.
 ///
 /// Declaring a purpose is free, so one that ranks above the default counts only if it is attested
 /// for the requester. There are two exceptions: a private mesh, and disaster response from a region
@@ -47,8 +46,8 @@ pub fn purpose_counts(state: State<'_>, requester: &AccountId, purpose: Purpose)
     )
 }
 
-/// Returns whether the account's attested region has an active emergency. A private mesh believes
-/// its members, who may work for any region.
+/// Returns whether the account's attested region has an active emergency. In a private mesh an
+/// emergency in any region counts, because its members are trusted and may work for any region.
 fn has_emergency(state: State<'_>, id: &AccountId) -> Answer<bool> {
     let now = tip(state)?.time;
     if network_kind(state)?.trusts_reports() {

@@ -94,7 +94,8 @@ impl Account {
             return self.checkpoints.clear();
         };
 
-        // The weight that ends now is the new minimum for every entry that is not lower.
+        // Merge all entries at or above the outgoing weight into one, because it is their new
+        // minimum.
         let lower = self
             .checkpoints
             .partition_point(|entry| entry.weight < weight);

@@ -64,15 +64,15 @@ pub(super) fn split<T>(sorted: &[ByPath<T>], depth: u16) -> (&[ByPath<T>], &[ByP
 /// Applies changes to leaves. Both inputs and the result are sorted by path.
 pub(super) fn merge(leaves: &[Leaf], changes: &[Change]) -> Vec<Leaf> {
     let mut merged = Vec::with_capacity(leaves.len().saturating_add(changes.len()));
-    let mut kept = leaves.iter().peekable();
+    let mut existing = leaves.iter().peekable();
     for (path, value) in changes {
-        while let Some(leaf) = kept.next_if(|(before, _)| before < path) {
+        while let Some(leaf) = existing.next_if(|(before, _)| before < path) {
             merged.push(*leaf);
         }
-        kept.next_if(|(same, _)| same == path);
+        existing.next_if(|(same, _)| same == path);
         merged.extend(value.map(|value| (*path, value)));
     }
-    merged.extend(kept.copied());
+    merged.extend(existing.copied());
     merged
 }
 
@@ -92,10 +92,12 @@ pub(super) fn storage_key(domain: u8, depth: u16, path: &Hash) -> Vec<u8> {
 /// Parses a bucket key into its domain, depth and path.
 pub(super) fn place_of(key: &[u8]) -> Option<(u8, u16, Hash)> {
     let (&[prefix, domain], rest) = key.split_first_chunk::<2>()?;
-    let (depth, way) = rest.split_last()?;
+    let (depth, path_bytes) = rest.split_last()?;
     let depth = u16::from(*depth);
     let mut path = Hash::ZERO;
-    path.0.get_mut(..way.len())?.copy_from_slice(way);
-    (prefix == LEAVES && way.len() == usize::from(depth.div_ceil(8)))
+    path.0
+        .get_mut(..path_bytes.len())?
+        .copy_from_slice(path_bytes);
+    (prefix == LEAVES && path_bytes.len() == usize::from(depth.div_ceil(8)))
         .then_some((domain, depth, path))
 }

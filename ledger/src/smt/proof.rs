@@ -146,8 +146,9 @@ impl StateProof {
             (Some(value), None) => leaf_hash(&path, &value_hash(value)),
             (None, None) => Hash::ZERO,
             (None, Some((other, other_value))) => {
-                let beside = (0..depth).all(|at| turns_right(other, at) == turns_right(&path, at));
-                if *other == path || !beside {
+                let is_on_path =
+                    (0..depth).all(|at| turns_right(other, at) == turns_right(&path, at));
+                if *other == path || !is_on_path {
                     return Err(ProofError::Misplaced);
                 }
                 leaf_hash(other, other_value)

@@ -67,11 +67,11 @@ impl<F: FnMut(Vec<u8>, Vec<u8>)> OpenPages<'_, F> {
 
         // Close the pages that are not on this bucket's path, then open those that are.
         while let Some(lowest) = self.pages.len().checked_sub(1) {
-            let beside = self
+            let is_off_path = self
                 .pages
                 .last()
                 .is_some_and(|(at, _)| *at != way(&path, depth_of(lowest)));
-            if lowest <= page && !beside {
+            if lowest <= page && !is_off_path {
                 break;
             }
             self.close();

@@ -113,10 +113,10 @@ impl Writer<'_> {
         };
         let top = self.rebuild(&mut page, place, changes)?;
         page.set(TOP, top);
-        let kept = matches!(top, Slot::Inner(_)) || (place.depth == 0 && top != Slot::Empty);
-        if kept || before.is_some() {
+        let is_stored = matches!(top, Slot::Inner(_)) || (place.depth == 0 && top != Slot::Empty);
+        if is_stored || before.is_some() {
             let key = storage_key(self.domain, place.depth, &place.at);
-            self.changes.insert(key, kept.then(|| page.encode()));
+            self.changes.insert(key, is_stored.then(|| page.encode()));
         }
         Ok(top)
     }

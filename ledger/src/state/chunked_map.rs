@@ -40,7 +40,7 @@ impl<V> Run<V> {
     }
 
     /// Splits the chunk if it is too long. Returns the upper half and its first key.
-    fn cut(&mut self) -> Option<(u128, Self)> {
+    fn split_if_full(&mut self) -> Option<(u128, Self)> {
         if self.numbers.len() <= MAX_RUN {
             return None;
         }
@@ -96,7 +96,7 @@ impl<V> ChunkedMap<V> {
             return;
         };
         run.put(number, value);
-        if let Some((first, upper)) = run.cut() {
+        if let Some((first, upper)) = run.split_if_full() {
             let next = at.saturating_add(1);
             self.firsts.insert(next, first);
             self.runs.insert(next, upper);

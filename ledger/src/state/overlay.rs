@@ -149,10 +149,10 @@ pub(crate) fn merged_scan(
         }
 
         // Beyond the horizon, a source may have entries that have not been read yet.
-        let known = merged
+        let complete = merged
             .into_iter()
             .take_while(|(key, _)| horizon.as_ref().is_none_or(|last| key <= last));
-        entries.extend(known.filter_map(|(key, value)| Some((key, value?))));
+        entries.extend(complete.filter_map(|(key, value)| Some((key, value?))));
 
         let Some(last) = horizon else { break };
         start = [last.as_slice(), &[0]].concat();

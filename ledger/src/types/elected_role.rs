@@ -10,8 +10,7 @@ named_enum! {
         Oracle = "oracle",
         /// Attests declarations, endorses awards, and attaches findings to proposals.
         Reviewer = "reviewer",
-        /// Cancels queued proposals and awards, enacts emergency proposals and signals climate
-        /// emergencies.
+        /// Cancels queued proposals and awards, and enacts emergency proposals.
         Guardian = "guardian",
     }
 }

@@ -1,8 +1,9 @@
 //! The two kinds of network, and the properties that each stands for.
 //!
-//! "Private" and "public" are presets. Code asks for the property that it depends on, so that a
-//! reader sees why the networks differ. One more property changes during a network's life, so it is
-//! read from the state: [`one_party_runs_validators`](crate::query::one_party_runs_validators).
+//! "Private" and "public" are presets of several properties. Code should test the property that it
+//! depends on, not the kind, so that a reader sees why the networks differ. One further property
+//! can change during a network's life, so it is read from the state:
+//! [`one_party_runs_validators`](crate::query::one_party_runs_validators).
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;

@@ -14,18 +14,18 @@ pub fn visible(text: &str) -> Cow<'_, str> {
     if !text.contains(is_unprintable) {
         return Cow::Borrowed(text);
     }
-    let mut shown = String::with_capacity(text.len().saturating_add(16));
+    let mut escaped = String::with_capacity(text.len().saturating_add(16));
     for letter in text.chars() {
         if is_unprintable(letter) {
             for unit in letter.encode_utf16(&mut [0; 2]) {
                 // Writing to a `String` cannot fail.
-                let _ = write!(shown, "\\u{unit:04x}");
+                let _ = write!(escaped, "\\u{unit:04x}");
             }
         } else {
-            shown.push(letter);
+            escaped.push(letter);
         }
     }
-    Cow::Owned(shown)
+    Cow::Owned(escaped)
 }
 
 /// Replaces each character that [`visible`] would escape with a space. The text never grows, so

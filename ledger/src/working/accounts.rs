@@ -150,7 +150,7 @@ impl Accounts {
     }
 
     /// Like [`Accounts::change`], but without an undo entry, for changes that survive a rejection.
-    /// Do not roll back before the next [`Accounts::keep`].
+    /// Do not roll back before the next [`Accounts::commit`].
     pub(crate) fn change_no_undo(
         &mut self,
         base: &dyn StateRead,
@@ -200,7 +200,7 @@ impl Accounts {
     }
 
     /// Commits the changes since the last commit or rollback.
-    pub(crate) fn keep(&mut self) {
+    pub(crate) fn commit(&mut self) {
         self.kept_growth = self.kept_growth.plus(self.uncommitted_growth());
         self.sizes_before.clear();
         self.undo.clear();
@@ -208,7 +208,7 @@ impl Accounts {
     }
 
     /// Rolls back the changes since the last commit or rollback.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn abort(&mut self) {
         self.own = None;
         self.sizes_before.clear();
         while let Some((place, before)) = self.undo.pop() {

@@ -41,8 +41,8 @@ impl WorkingState<'_> {
         time <= self.now
     }
 
-    /// Removes a scheduled action. An action that a freeze has postponed stays in the queue, and
-    /// must have no effect.
+    /// Removes a scheduled action. If a freeze has moved the action to another time, that entry
+    /// stays in the queue, so the action must be harmless when it runs.
     pub(crate) fn unschedule(&mut self, at: TimeMs, due: &Due) -> Result<(), StateError> {
         let key = keyspace::due(at, due);
         if self.get(&key)?.is_some() {

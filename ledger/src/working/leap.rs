@@ -8,12 +8,13 @@ use crate::records::{Due, LeapTotal};
 use crate::state::{StateError, keyspace};
 use crate::types::{PERIOD_MS, TimeMs, period_of};
 
-/// A shorter gap between two blocks is probably downtime. The limit is the same in both directions,
-/// so that a wrong clock and its correction cancel out.
+/// A gap between two blocks counts as a leap only above this length; a shorter one is probably
+/// downtime. The limit is the same in both directions, so that a wrong clock and its correction
+/// cancel out.
 const LEAP_MIN_MS: u64 = 30 * PERIOD_MS;
 
-/// A jump of block time, forward or back, across which freezes, votes, terms, streams, the quarter
-/// and deletions keep their remaining time.
+/// A large jump of block time, forward or back. Freezes, votes, terms, streams, the dividend
+/// quarter and deletions are shifted by it, so that they keep their remaining time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leap {
     from: TimeMs,

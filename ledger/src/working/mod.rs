@@ -133,7 +133,7 @@ impl<'a> WorkingState<'a> {
             self.block.raw.extend(std::mem::take(&mut self.tx.raw));
         }
         self.block.globals.clone_from(&self.tx.globals);
-        self.accounts.keep();
+        self.accounts.commit();
         self.movements.commit();
     }
 
@@ -141,7 +141,7 @@ impl<'a> WorkingState<'a> {
     pub(crate) fn abort(&mut self) {
         self.tx.raw.clear();
         self.tx.globals.clone_from(&self.block.globals);
-        self.accounts.forget();
+        self.accounts.abort();
         self.movements.abort();
     }
 

@@ -53,7 +53,8 @@ impl RequesterChecks {
             });
         }
 
-        // Only compiling reveals the size, and a request must not hold that memory while it waits.
+        // The size is known only after compiling. Drop the compiled checks while waiting for
+        // memory, and compile them again afterwards.
         let rules = Vec::from(checks);
         let memory = TOKEN_MEMORY
             .acquire_many(bytes)

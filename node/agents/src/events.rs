@@ -88,8 +88,8 @@ impl Attached {
     }
 }
 
-/// Converts a notice, and its time to the system clock. An agent that has left `attached`, which is
-/// sorted, is told only to cancel.
+/// Converts a notice to its API form, with its time on the system clock. An agent that is no longer
+/// in `attached`, which must be sorted, receives only cancellations.
 fn to_api(
     DeliveredNotice {
         mut notice,

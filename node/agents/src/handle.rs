@@ -338,13 +338,13 @@ impl Attached {
         lease: LeaseId,
         answer: Result<(Vec<u8>, Option<Usage>), WorkError>,
     ) -> Result<Offer, WorkError> {
-        let said = answer
+        let outcome = answer
             .as_ref()
             .map(|(output, _)| output.len())
             .map_err(WorkError::clone);
         let finished = self.with(agent, |it| {
             let offer = it.worker.finish(monotonic_us(), lease, answer)?;
-            it.note_end(monotonic_us(), lease, said.as_ref().copied());
+            it.note_end(monotonic_us(), lease, outcome.as_ref().copied());
             Ok(offer)
         });
         self.0.changes.send_replace(());
@@ -373,10 +373,10 @@ impl Attached {
         let Some(it) = agents.values_mut().find(|it| has_job(it)) else {
             return false;
         };
-        let said = answer.as_ref().map(Vec::len).map_err(WorkError::clone);
+        let outcome = answer.as_ref().map(Vec::len).map_err(WorkError::clone);
         let is_accepted = it.worker.settle(now_us, id, answer).is_ok();
         if is_accepted {
-            it.note_end(now_us, id, said.as_ref().copied());
+            it.note_end(now_us, id, outcome.as_ref().copied());
             self.0.changes.send_replace(());
         }
         is_accepted
@@ -442,7 +442,7 @@ impl Attached {
             }
             let restart = it
                 .supervision
-                .on_asked(now_us, it.worker.is_present(now_us));
+                .on_supervisor_poll(now_us, it.worker.is_present(now_us));
             SuperviseAnswer {
                 has_started: it.supervision.has_started(),
                 restart,
@@ -519,11 +519,11 @@ impl Attached {
             .collect()
     }
 
-    /// Saves the logs of the agents that are missing from `kept`, which are about to be detached.
-    fn save_final_logs(&self, kept: &BTreeMap<AgentId, TokenId>) {
+    /// Saves the logs of the agents that are missing from `remaining`, which are about to be detached.
+    fn save_final_logs(&self, remaining: &BTreeMap<AgentId, TokenId>) {
         let mut logs: Vec<(AgentId, Vec<LogRow>)> = Vec::new();
         for (agent, it) in self.agents().iter_mut() {
-            if kept.get(agent) != Some(&it.registration.token) {
+            if remaining.get(agent) != Some(&it.registration.token) {
                 it.note("detached");
                 logs.push((*agent, it.log.iter().cloned().collect()));
             }
@@ -538,17 +538,17 @@ impl Attached {
     /// Replaces the set of attached agents. New agents count as connected, because their programs
     /// are about to poll.
     pub(super) fn set_registrations(&self, registrations: &[AttachedRegistration]) {
-        let kept = registrations
+        let remaining = registrations
             .iter()
             .map(|registration| (registration.agent, registration.token))
             .collect();
-        self.save_final_logs(&kept);
+        self.save_final_logs(&remaining);
         self.0
             .contexts
             .set_agents(registrations.iter().map(|it| (it.agent, &it.declared)));
 
         let mut agents = self.agents();
-        agents.retain(|agent, it| kept.get(agent) == Some(&it.registration.token));
+        agents.retain(|agent, it| remaining.get(agent) == Some(&it.registration.token));
         for registration in registrations {
             if let Entry::Vacant(free) = agents.entry(registration.agent)
                 && let Some(attachment) = resume(registration, &self.0.checkpoints)
@@ -597,10 +597,11 @@ fn index_by_token(registrations: &[AttachedRegistration]) -> BTreeMap<TokenId, A
 /// Returns `None` if the checkpoint has a different agent name. This happens if the registration
 /// was restored from a backup after the agent id was reassigned.
 fn resume(registration: &AttachedRegistration, checkpoints: &Checkpoints) -> Option<Attachment> {
-    let kept = checkpoints.content(registration.agent).unwrap_or_default();
-    kept.name
+    let checkpoint = checkpoints.content(registration.agent).unwrap_or_default();
+    checkpoint
+        .name
         .is_none_or(|name| name == registration.declared.name)
-        .then(|| Attachment::new(registration.clone(), kept.log.clone().into()))
+        .then(|| Attachment::new(registration.clone(), checkpoint.log.clone().into()))
 }
 
 impl Poll<'_> {

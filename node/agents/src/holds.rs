@@ -87,7 +87,7 @@ impl Attached {
         Ok(())
     }
 
-    /// Returns T, [`NOTICE_US`] before it.
+    /// Renews the lease until [`NOTICE_US`] before the scheduled time T, then returns T.
     async fn await_notice(
         &self,
         agent: AgentId,

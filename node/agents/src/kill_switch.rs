@@ -138,8 +138,8 @@ impl KillSwitch {
     }
 }
 
-/// Gives a freeze the code which says that the work has not started, so that even an at-most-once
-/// call is sent again.
+/// Converts a `Frozen` failure into one that tells the caller the work never started, so that even
+/// an at-most-once call can be retried.
 pub fn before_start(refusal: Failure) -> Failure {
     if refusal.code == FailureCode::Frozen {
         Failure::absent(refusal.detail)

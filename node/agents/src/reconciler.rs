@@ -241,11 +241,11 @@ impl AttachService {
     /// Detaches the agents that get no work, because the ledger lacks their ids. Their programs
     /// notice that and can attach again, with their state. The caller holds the registrar's lock.
     fn detach_unregistered(&self, records: &[AgentRecord]) {
-        let (kept, undone) = split_by_record(self.attached().registrations(), records);
+        let (registered, undone) = split_by_record(self.attached().registrations(), records);
         if undone.is_empty() {
             return;
         }
-        if let Err(error) = self.commit(&kept) {
+        if let Err(error) = self.commit(&registered) {
             tracing::warn!(%error, "cannot detach the agents whose ids the ledger lacks; will retry");
             return;
         }
@@ -256,8 +256,8 @@ impl AttachService {
         }
     }
 
-    /// Pays the fee if the node can, because the validators sponsor only a few transactions per
-    /// minute.
+    /// Submits `update` to the ledger. The node pays the fee itself if it can, because the
+    /// validators sponsor only a few transactions per minute.
     async fn submit(&self, update: UpdateAgents) -> Result<(), RegistrationError> {
         let executed = match self
             .ledger
@@ -276,8 +276,8 @@ impl AttachService {
             .map_or(Ok(()), |rejection| Err((*rejection).into()))
     }
 
-    /// Detaching needs the registrar's lock too, so it must not be held for a ledger that has
-    /// stalled.
+    /// Returns whether to ask the validators to sponsor a transaction. A stalled ledger is
+    /// excluded: waiting for it would hold the registrar's lock, which detaching also needs.
     fn may_get_sponsor(&self) -> bool {
         let pays_itself = !self.ledger.reader().genesis().kind().is_work_paid()
             || self.ledger.health().chain_status().is_validator;

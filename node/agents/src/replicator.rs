@@ -27,7 +27,7 @@ use crate::Attached;
 use crate::checkpoints::Checkpoints;
 use crate::checkpoints::encryption::Content;
 use crate::checkpoints::placement::{COPIES, holders};
-use crate::checkpoints::schedule::{Found, Schedule, WaitFor};
+use crate::checkpoints::schedule::{ReplicaSource, Schedule, WaitFor};
 use crate::checkpoints::wire::{EncryptedCheckpoint, Get, ReplicaRequest, Verify};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -144,7 +144,7 @@ impl Replicator {
             .view()
             .is_frozen(agent, cluster, self.mesh.now())
             || self.mesh.health().mode() == Some(Mode::Emergency);
-        let is_turn = schedule.set_paused(is_paused);
+        let has_pause_changed = schedule.set_paused(is_paused);
 
         let is_settled = || {
             own.is_settled(
@@ -153,7 +153,7 @@ impl Replicator {
                 self.holders(agent).len().min(COPIES),
             )
         };
-        if !is_turn && !schedule.is_due(now, own.content(agent).is_none(), is_settled) {
+        if !has_pause_changed && !schedule.is_due(now, own.content(agent).is_none(), is_settled) {
             return;
         }
 
@@ -164,7 +164,7 @@ impl Replicator {
         let subject = Scope::Agent(agent);
         let trouble = match repaired {
             Ok(repair) => {
-                if is_turn || repair.restored_from.is_some() || repair.is_rewritten {
+                if has_pause_changed || repair.restored_from.is_some() || repair.is_rewritten {
                     let state = if is_paused {
                         "checkpoint saved"
                     } else {
@@ -183,9 +183,8 @@ impl Replicator {
             Err(error) => self.attached.row(agent).map(|_| error.to_string()),
         };
 
-        if let Some(news) = trouble
-            .as_ref()
-            .filter(|_| trouble != schedule.last_reported)
+        if trouble != schedule.last_reported
+            && let Some(news) = &trouble
         {
             journal.warn(ChangeKind::Failure, subject, "checkpoint at risk", news);
         }
@@ -287,9 +286,9 @@ impl Replicator {
         let newest = opened.max_by_key(|(version, ..)| *version);
 
         let found = match &newest {
-            Some((_, from, _)) if *from == Some(self.mesh.me()) => Found::InBackup,
-            Some(_) => Found::AtHolder,
-            None => Found::Nowhere,
+            Some((_, from, _)) if *from == Some(self.mesh.me()) => ReplicaSource::InBackup,
+            Some(_) => ReplicaSource::AtHolder,
+            None => ReplicaSource::Nowhere,
         };
         if !wait_for.is_over(silent, found) {
             return Err(RepairError::Waiting { agent, silent });
@@ -348,7 +347,10 @@ impl Replicator {
 
     async fn ask<R: Request<ReplicaRequest>>(&self, node: NodeId, request: R) -> Option<R::Answer> {
         let peer = self.mesh.roster().peer_of(node)?;
-        call(self.mesh.post().control(), peer, request).await.ok()
+        call(self.mesh.post().control(), peer, request)
+            .await
+            .inspect_err(|error| tracing::debug!(%error, "a request to a replica holder failed"))
+            .ok()
     }
 
     async fn on_disk<T: Send + 'static>(

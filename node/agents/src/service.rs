@@ -176,7 +176,8 @@ impl AttachService {
     /// Returns [`AttachError`] if the name is in use, a value is out of range, or the agent cannot
     /// be registered or saved.
     pub async fn attach(&self, declared: Declaration) -> Result<AttachAnswer, AttachError> {
-        // An agent spends before its caller pays, and strangers have as many accounts as they like.
+        // An agent spends before its caller pays, and strangers can create any number of accounts
+        // to exploit that.
         let allows_strangers = declared.allow.allows_anyone()
             && !self.ledger.reader().genesis().kind().is_membership_closed();
         if allows_strangers && !declared.spend_uftns.is_zero() {
@@ -326,12 +327,12 @@ impl AttachService {
         is_detached: impl Fn(&AttachedRegistration) -> bool,
     ) -> Result<(), FileError> {
         let one_at_a_time = self.registrar.lock().await;
-        let (detached, kept): (Vec<_>, Vec<_>) = self
+        let (detached, remaining): (Vec<_>, Vec<_>) = self
             .attached
             .registrations()
             .into_iter()
             .partition(is_detached);
-        self.commit(&kept)?;
+        self.commit(&remaining)?;
         drop(one_at_a_time);
         if detached
             .iter()
@@ -376,14 +377,14 @@ impl AttachService {
             .registrations()
             .into_iter()
             .map(|registration| (registration.agent, Some(registration.declared.name)));
-        let kept = self
+        let checkpointed = self
             .attached
             .checkpoints()
             .rows()
             .into_iter()
             .map(|row| (row.agent, row.name));
         registered
-            .chain(kept)
+            .chain(checkpointed)
             .filter(|(_, called)| *called == Some(name))
             .map(|(agent, _)| agent)
             .collect()
@@ -407,19 +408,19 @@ impl AttachService {
         // Give lost checkpoints some time to be restored, because one of them may belong to this
         // name.
         let was_fenced = self.ledger.reader().store().fence() != Ok(None);
-        let mut known = self.ids_with(Some(declared.skill))?;
+        let mut known_ids = self.ids_with(Some(declared.skill))?;
         for _ in 0..RESTORE_PAUSES {
-            if known.difference(&taken).any(is_lost) {
+            if known_ids.difference(&taken).any(is_lost) {
                 tokio::time::sleep(RETRY_PAUSE).await;
-                // The ledger may have caught up. An id that is missing here would pass for a new
-                // one, and be erased.
-                known = self.ids_with(Some(declared.skill))?;
+                // Reload the ids, since the ledger may have caught up. An id missing from this set
+                // would be treated as new, and its checkpoint erased.
+                known_ids = self.ids_with(Some(declared.skill))?;
             }
         }
 
-        let free = &known - &taken;
-        // In this order, a checkpoint that is restored meanwhile is found by one of the two
-        // searches.
+        let free = &known_ids - &taken;
+        // Search for lost checkpoints first, so that one restored concurrently is found by at least
+        // one of the two searches.
         let lost: Vec<AgentId> = free.iter().copied().filter(is_lost).collect();
         if let Some(agent) = self
             .agents_called(declared.name)
@@ -447,7 +448,7 @@ impl AttachService {
         let agent = match blank {
             Some(agent) => agent,
             None => {
-                self.register_unused(registrar, declared, known, &taken)
+                self.register_unused(registrar, declared, known_ids, &taken)
                     .await?
             }
         };
@@ -461,7 +462,7 @@ impl AttachService {
         &self,
         registrar: &mut Registrar,
         declared: &Declaration,
-        mut known: BTreeSet<AgentId>,
+        mut known_ids: BTreeSet<AgentId>,
         taken: &BTreeSet<AgentId>,
     ) -> Result<AgentId, AttachError> {
         let capabilities = declared
@@ -469,7 +470,11 @@ impl AttachService {
             .capabilities()
             .with(Capabilities::ACTUATE, declared.on_event);
         loop {
-            let agent = first_id(&self.register(registrar, 1, capabilities, &known).await?)?;
+            let agent = first_id(
+                &self
+                    .register(registrar, 1, capabilities, &known_ids)
+                    .await?,
+            )?;
             if !taken.contains(&agent)
                 && self
                     .attached
@@ -478,7 +483,7 @@ impl AttachService {
             {
                 return Ok(agent);
             }
-            known.insert(agent);
+            known_ids.insert(agent);
         }
     }
 
@@ -490,21 +495,26 @@ impl AttachService {
         group: &[Declaration],
         taken: &[AttachedRegistration],
     ) -> Result<Vec<AgentId>, AttachError> {
-        let mut known = self.ids_with(None)?;
+        let mut known_ids = self.ids_with(None)?;
         let taken: BTreeSet<AgentId> = taken
             .iter()
             .map(|registration| registration.agent)
             .collect();
-        let mut free = self.attached.checkpoints().unnamed(&known - &taken);
+        let mut free = self.attached.checkpoints().unnamed(&known_ids - &taken);
 
         while free.len() < group.len() {
             let capabilities = Capabilities::ATTACHED.union(Capabilities::ACTUATE);
             let added = self
-                .register(registrar, group.len() - free.len(), capabilities, &known)
+                .register(
+                    registrar,
+                    group.len() - free.len(),
+                    capabilities,
+                    &known_ids,
+                )
                 .await?;
-            known.extend(added);
+            known_ids.extend(added);
             // After a lost fork, the ledger hands out the ids of other agents again.
-            free = self.attached.checkpoints().unnamed(&known - &taken);
+            free = self.attached.checkpoints().unnamed(&known_ids - &taken);
         }
 
         let replaced = self
@@ -528,14 +538,14 @@ impl AttachService {
             .ok_or_else(conflicted)
     }
 
-    /// Registers agents until at least `count` ids have their skill and are not in `known`. Returns
-    /// those ids.
+    /// Registers agents until at least `count` ids have their skill and are not in `known_ids`.
+    /// Returns those ids.
     async fn register(
         &self,
         registrar: &mut Registrar,
         count: usize,
         capabilities: Capabilities,
-        known: &BTreeSet<AgentId>,
+        known_ids: &BTreeSet<AgentId>,
     ) -> Result<Vec<AgentId>, AttachError> {
         // Do not register while catching up with the ledger. The node could mistake an old agent id
         // for the new one and erase that agent's state.
@@ -548,7 +558,10 @@ impl AttachService {
         self.is_reconciled.send_replace(false);
         let skill = Skill::of(capabilities);
         let class = skill.unwrap_or(Skill::Run).class();
-        let find = || self.ids_with(skill).map(|all| Vec::from_iter(&all - known));
+        let find = || {
+            self.ids_with(skill)
+                .map(|all| Vec::from_iter(&all - known_ids))
+        };
 
         let mut added = find()?;
         let mut failures = 0;
@@ -557,7 +570,8 @@ impl AttachService {
             let submitted = registrar
                 .add_agents(count - added_before, class, capabilities)
                 .await;
-            if submitted.is_err() {
+            if let Err(error) = &submitted {
+                tracing::debug!(%error, "could not add agents to the ledger");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             added = find()?;

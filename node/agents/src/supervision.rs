@@ -66,11 +66,11 @@ impl Supervision {
     }
 
     /// Handles a poll from the supervisor. Returns whether it should restart the program.
-    pub(super) fn on_asked(&mut self, now_us: u64, is_present: bool) -> bool {
+    pub(super) fn on_supervisor_poll(&mut self, now_us: u64, is_present: bool) -> bool {
         self.heard_us = Some(now_us);
         self.absent_since_us = (!is_present).then(|| self.absent_since_us.unwrap_or(now_us));
-        let hangs = self.has_started && self.is_absent_for(now_us, GRACE_US);
-        std::mem::take(&mut self.is_restart_requested) || hangs
+        let is_hung = self.has_started && self.is_absent_for(now_us, GRACE_US);
+        std::mem::take(&mut self.is_restart_requested) || is_hung
     }
 }
 
@@ -83,7 +83,7 @@ mod tests {
         let mut it = Supervision::default();
         assert_eq!(it.absence(0), Some(Absence::Unsupervised));
         let looks = [0, START_US - 1, START_US]
-            .map(|now_us| (it.on_asked(now_us, false), it.absence(now_us)));
+            .map(|now_us| (it.on_supervisor_poll(now_us, false), it.absence(now_us)));
         assert_eq!(
             looks,
             [
@@ -98,21 +98,21 @@ mod tests {
     fn program_restarts_once_on_hang_or_command() {
         let mut it = Supervision::default();
         assert_eq!(
-            [0, 9].map(|graces| it.on_asked(graces * GRACE_US, false)),
+            [0, 9].map(|graces| it.on_supervisor_poll(graces * GRACE_US, false)),
             [false; 2],
             "a starting program must not be restarted"
         );
         it.on_poll();
         let looks = [(10, false), (11, true), (12, false), (13, false)];
         assert_eq!(
-            looks.map(|(graces, there)| it.on_asked(graces * GRACE_US, there)),
+            looks.map(|(graces, there)| it.on_supervisor_poll(graces * GRACE_US, there)),
             [false, false, false, true]
         );
         it.on_ended();
         it.request_restart();
         it.request_restart();
         assert_eq!(
-            [14, 20].map(|graces| it.on_asked(graces * GRACE_US, false)),
+            [14, 20].map(|graces| it.on_supervisor_poll(graces * GRACE_US, false)),
             [true, false]
         );
     }

@@ -23,11 +23,11 @@ pub(super) struct Groups(BTreeMap<String, u64>);
 
 impl Groups {
     pub(super) fn add(&mut self, answer: &str, count: u64) {
-        let known = self.0.contains_key(answer) || self.0.len() < GROUPS_MAX;
+        let has_room = self.0.contains_key(answer) || self.0.len() < GROUPS_MAX;
         let fits = answer.len() <= ANSWER_BYTES_MAX;
         let slot = self
             .0
-            .entry(if known && fits { answer } else { REST }.to_owned())
+            .entry(if has_room && fits { answer } else { REST }.to_owned())
             .or_default();
         *slot = slot.saturating_add(count);
     }
@@ -94,19 +94,19 @@ impl AnswerStore {
         &mut self,
         event: EventId,
         own: Scope,
-        said: &[AnswerGroup],
+        answers: &[AnswerGroup],
         is_member: impl Fn(AgentId) -> bool,
     ) {
         let answered = self.answered.entry((event, own)).or_default();
         let mut groups = Groups::default();
-        for group in said.iter().take(GROUPS_MAX + 1) {
-            let first = group
+        for group in answers.iter().take(GROUPS_MAX + 1) {
+            let new_slots = group
                 .slots
                 .iter()
                 .filter(|slot| is_member(**slot) && answered.insert(**slot))
                 .count();
-            if first > 0 {
-                groups.add(&group.answer, first as u64);
+            if new_slots > 0 {
+                groups.add(&group.answer, new_slots as u64);
             }
         }
         self.child(event, own, own).merge(&groups);

@@ -98,11 +98,11 @@ impl Context {
 
     /// Checks that `from` is the sector's coordinator or, if none is known yet, one of its voters.
     pub(super) fn check_coordinator(&self, from: NodeId, sector: SectorId) -> Result<(), Refusal> {
-        let is_it = match self.view.coordinator(sector) {
+        let is_coordinator = match self.view.coordinator(sector) {
             Some(coordinator) => coordinator == from,
             None => self.topology.is_voter(from, sector),
         };
-        if is_it {
+        if is_coordinator {
             Ok(())
         } else {
             Err(Refusal::NotCoordinator { node: from, sector })

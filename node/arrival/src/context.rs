@@ -74,11 +74,11 @@ impl Context {
     /// Reloads the roster. Returns `true` if it changed.
     pub(super) fn refresh_topology(&mut self) -> bool {
         let roster = self.roster.load();
-        let moved = !self.topology.is_of(&roster);
-        if moved {
+        let is_changed = !self.topology.is_of(&roster);
+        if is_changed {
             self.topology = Topology::new(roster, self.me);
         }
-        moved
+        is_changed
     }
 
     /// Returns whether this node is an ordinary node of a public network.

@@ -63,13 +63,15 @@ impl Coordinator {
             .copied()
             .filter(|sector| view.coordinator(*sector) == me)
         {
-            let own = self.sectors.entry(sector).or_insert_with(|| Coordinated {
+            let coordinated = self.sectors.entry(sector).or_insert_with(|| Coordinated {
                 machine: ParentMachine::new(Scope::Sector(sector), context.rules.params_in(sector)),
                 subscribers: BTreeMap::new(),
                 uncounted: BTreeMap::new(),
             });
-            own.subscribers.retain(|_, until| *until > now.wall_us);
-            own.machine.retain_children(|child| match child {
+            coordinated
+                .subscribers
+                .retain(|_, until| *until > now.wall_us);
+            coordinated.machine.retain_children(|child| match child {
                 Scope::Cluster(cluster) => topology.has_agents(cluster),
                 Scope::Global | Scope::Sector(_) | Scope::Agent(_) => false,
             });
@@ -77,8 +79,10 @@ impl Coordinator {
     }
 
     pub(super) fn on_rules(&mut self, context: &Context) {
-        for (sector, own) in &mut self.sectors {
-            own.machine.set_params(context.rules.params_in(*sector));
+        for (sector, coordinated) in &mut self.sectors {
+            coordinated
+                .machine
+                .set_params(context.rules.params_in(*sector));
         }
     }
 
@@ -102,23 +106,26 @@ impl Coordinator {
         sector: SectorId,
         wants_report: bool,
     ) -> Result<(), Refusal> {
-        let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere {
+        let coordinated = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere {
             scope: Scope::Sector(sector),
         })?;
-        if own.subscribers.len() >= SUBSCRIBERS_MAX && !own.subscribers.contains_key(&from) {
+        if coordinated.subscribers.len() >= SUBSCRIBERS_MAX
+            && !coordinated.subscribers.contains_key(&from)
+        {
             return Err(Refusal::Full {
                 what: "subscriber list",
                 limit: SUBSCRIBERS_MAX,
             });
         }
 
-        let is_new = own
+        let is_new = coordinated
             .subscribers
             .insert(from, now.wall_us.saturating_add(WATCH_US))
             .is_none();
 
         if is_new || wants_report {
-            let message = UpMessage::LeadTimes(Box::new(own.machine.lead_time_report(now.mesh)));
+            let message =
+                UpMessage::LeadTimes(Box::new(coordinated.machine.lead_time_report(now.mesh)));
             context.transport.send(
                 from,
                 Message::Up {
@@ -141,7 +148,7 @@ impl Coordinator {
         message: &DownMessage,
     ) -> Result<(), Refusal> {
         let scope = Scope::Sector(sector);
-        let own = self
+        let coordinated = self
             .sectors
             .get_mut(&sector)
             .ok_or(Refusal::NotHere { scope })?;
@@ -152,7 +159,9 @@ impl Coordinator {
                 let enrolments = context
                     .topology
                     .enrol(&prepare.event.event, Level::ClustersOf(sector));
-                let actions = own.machine.on_prepare(now.mesh, prepare, &enrolments);
+                let actions = coordinated
+                    .machine
+                    .on_prepare(now.mesh, prepare, &enrolments);
 
                 // Remember the event for the SLO counters.
                 let canary = context.rules.measured_canary(sector, now.mesh);
@@ -163,17 +172,19 @@ impl Coordinator {
                 {
                     let dispatched = dispatched.during(canary);
                     let emulated = context.topology.emulated_in(&prepare.event.event, sector);
-                    own.uncounted
+                    coordinated
+                        .uncounted
                         .entry(prepare.event.event.id)
                         .or_insert(dispatched.with_emulated(emulated));
                 }
                 actions
             }
-            // The summary then counts the agents as misses.
-            DownMessage::BelowMinimum(event) => own.machine.on_cancel(*event),
+            // Unlike a user's cancellation, this one counts against the SLOs: the summary counts
+            // the agents as misses.
+            DownMessage::BelowMinimum(event) => coordinated.machine.on_cancel(*event),
             DownMessage::Cancel(event) => {
-                own.uncounted.remove(event);
-                own.machine.on_cancel(*event)
+                coordinated.uncounted.remove(event);
+                coordinated.machine.on_cancel(*event)
             }
         };
 
@@ -192,7 +203,7 @@ impl Coordinator {
         answers: &[AnswerCount],
     ) -> Result<(), Refusal> {
         let sector = cluster.sector;
-        let own = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere {
+        let coordinated = self.sectors.get_mut(&sector).ok_or(Refusal::NotHere {
             scope: Scope::Sector(sector),
         })?;
         let tenure = tenure.ok_or(Refusal::NoRight {
@@ -207,7 +218,7 @@ impl Coordinator {
             context.shared.count("foreign_agent");
         }
         if let UpMessage::Aggregate(counts) | UpMessage::Progress(counts) = &message
-            && own.machine.is_in_progress(counts.event)
+            && coordinated.machine.is_in_progress(counts.event)
             && !self.answers.note(Scope::Sector(sector), counts, answers)
         {
             context.shared.count("answers");
@@ -215,11 +226,13 @@ impl Coordinator {
 
         let actions = match message {
             UpMessage::LeadTimes(report) => {
-                own.machine.on_lead_times(now.mesh, *report);
+                coordinated.machine.on_lead_times(now.mesh, *report);
                 return Ok(());
             }
-            UpMessage::Aggregate(aggregate) => own.machine.on_aggregate(now.mesh, *aggregate),
-            UpMessage::Progress(progress) => own.machine.on_progress(now.mesh, *progress),
+            UpMessage::Aggregate(aggregate) => {
+                coordinated.machine.on_aggregate(now.mesh, *aggregate)
+            }
+            UpMessage::Progress(progress) => coordinated.machine.on_progress(now.mesh, *progress),
         };
         self.act(context, now, sector, actions);
         Ok(())
@@ -228,14 +241,18 @@ impl Coordinator {
     /// Runs a sector's due timers. Returns `false` if none were due.
     pub(super) fn poll(&mut self, context: &mut Context, sector: SectorId) -> bool {
         let now = context.clock.now();
-        let Some(own) = self.sectors.get_mut(&sector) else {
+        let Some(coordinated) = self.sectors.get_mut(&sector) else {
             return false;
         };
-        if own.machine.next_wakeup().is_none_or(|at| at > now.mesh) {
+        if coordinated
+            .machine
+            .next_wakeup()
+            .is_none_or(|at| at > now.mesh)
+        {
             return false;
         }
 
-        let actions = own.machine.poll(now.mesh);
+        let actions = coordinated.machine.poll(now.mesh);
         self.act(context, &now, sector, actions);
         true
     }
@@ -277,7 +294,7 @@ impl Coordinator {
                     let dispatched = self
                         .sectors
                         .get_mut(&sector)
-                        .and_then(|own| own.uncounted.remove(&aggregate.event));
+                        .and_then(|coordinated| coordinated.uncounted.remove(&aggregate.event));
                     if let Some(outcome) =
                         dispatched.and_then(|event| event.outcome(now.mesh, &aggregate.tally))
                     {
@@ -292,9 +309,9 @@ impl Coordinator {
                     );
                 }
                 ParentAction::ToParent(UpMessage::Progress(progress)) => {
-                    let own = self.sectors.get_mut(&sector);
-                    if let Some(dispatched) =
-                        own.and_then(|own| own.uncounted.get_mut(&progress.event))
+                    let coordinated = self.sectors.get_mut(&sector);
+                    if let Some(dispatched) = coordinated
+                        .and_then(|coordinated| coordinated.uncounted.get_mut(&progress.event))
                     {
                         dispatched.on_progress(now.mesh, &progress.tally);
                     }
@@ -312,10 +329,10 @@ impl Coordinator {
 
     /// Sends a sector's lead-time report to its subscribers.
     fn publish_lead_times(&self, context: &mut Context, sector: SectorId, report: &LeadTimeReport) {
-        let Some(own) = self.sectors.get(&sector) else {
+        let Some(coordinated) = self.sectors.get(&sector) else {
             return;
         };
-        for subscriber in own.subscribers.keys() {
+        for subscriber in coordinated.subscribers.keys() {
             let message = UpMessage::LeadTimes(Box::new(report.clone()));
             context.transport.send(
                 *subscriber,

@@ -56,7 +56,7 @@ impl Directory {
 
         let mut resolved = BTreeSet::new();
         for recipient in recipients {
-            let mut found: Vec<&AgentRecord> = match recipient {
+            let mut matches: Vec<&AgentRecord> = match recipient {
                 Recipient::Id(id) => {
                     vec![roster.agents.get(id).ok_or(EventError::UnknownAgents {
                         first: *id,
@@ -65,20 +65,22 @@ impl Directory {
                 }
                 Recipient::Name { name, member } => {
                     let namesakes = by_name.get(name).into_iter().flatten().copied();
-                    let is_meant = |host| {
+                    let is_wanted_host = |host| {
                         member
                             .as_ref()
                             .is_none_or(|member| self.is_member(roster, host, member))
                     };
-                    namesakes.filter(|agent| is_meant(agent.node)).collect()
+                    namesakes
+                        .filter(|agent| is_wanted_host(agent.node))
+                        .collect()
                 }
             };
-            if found.is_empty() {
+            if matches.is_empty() {
                 return Err(EventError::UnknownName(recipient.clone()));
             }
 
-            found.retain(|agent| agent.capabilities.contains(needed));
-            if found.is_empty() {
+            matches.retain(|agent| agent.capabilities.contains(needed));
+            if matches.is_empty() {
                 let is_action = needed.contains(Capabilities::ACTUATE);
                 return Err(if is_action {
                     EventError::NotSubscribed(recipient.clone())
@@ -87,7 +89,7 @@ impl Directory {
                 });
             }
 
-            resolved.extend(found.iter().map(|agent| agent.id));
+            resolved.extend(matches.iter().map(|agent| agent.id));
         }
         Ok(resolved.into_iter().collect())
     }

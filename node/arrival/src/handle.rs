@@ -37,7 +37,7 @@ use super::warm_up::WarmUp;
 /// Maximum size of one peer's frames that wait for the arrival thread. The mailbox limits only
 /// their number.
 const PEER_FRAME_BYTES_MAX: usize = 64 << 20;
-/// The same for all peers together.
+/// Maximum size of all peers' frames that wait for the arrival thread.
 const TOTAL_FRAME_BYTES_MAX: usize = 512 << 20;
 
 struct Inner {
@@ -345,8 +345,8 @@ pub async fn serve(
             continue;
         }
 
-        // This version has only notices on this lane. The arrival thread drops those that it does
-        // not know.
+        // This version sends only notices on this lane. The arrival thread drops the notices that
+        // it does not know.
         let is_notice = inbound.reply.is_none();
         // The body may share a much larger read buffer, which the frame budget would not count.
         let frame = inbound.decode(|body| {

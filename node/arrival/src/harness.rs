@@ -73,7 +73,9 @@ impl Harness {
     pub fn note_record(&self, record: HarnessRecord) {
         if let Some(mut records) = self.lock()
             && let Some(truth) = records.truth(record.event, (record.slot, record.agent))
-            && truth.record.is_none_or(|known| known.released_us.is_none())
+            && truth
+                .record
+                .is_none_or(|earlier| earlier.released_us.is_none())
         {
             truth.record = Some(record);
         }
@@ -86,7 +88,9 @@ impl Harness {
         };
         // One freeze or thaw command may be applied in several steps. Keep only the record of the
         // last step.
-        records.pauses.retain(|known| known.freeze != row.freeze);
+        records
+            .pauses
+            .retain(|earlier| earlier.freeze != row.freeze);
         if records.pauses.len() >= PAUSES_MAX {
             records.pauses.pop_front();
         }
@@ -157,18 +161,18 @@ impl Harness {
 impl Records {
     /// Returns the record for one agent's work in an event, or `None` if a new record would exceed
     /// [`AGENTS_MAX`].
-    fn truth(&mut self, event: EventId, place: SlotAgent) -> Option<&mut GroundTruth> {
+    fn truth(&mut self, event: EventId, key: SlotAgent) -> Option<&mut GroundTruth> {
         if !self.events.contains_key(&event) {
             if self.events.len() >= EVENTS_MAX {
                 self.events.pop_front();
             }
             self.events.insert(event, BTreeMap::new());
         }
-        let places = self.events.get_mut(&event)?;
-        if places.len() >= AGENTS_MAX && !places.contains_key(&place) {
+        let truths = self.events.get_mut(&event)?;
+        if truths.len() >= AGENTS_MAX && !truths.contains_key(&key) {
             return None;
         }
-        Some(places.entry(place).or_default())
+        Some(truths.entry(key).or_default())
     }
 }
 

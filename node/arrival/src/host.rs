@@ -83,7 +83,7 @@ impl Host {
     }
 
     /// Handles a roster change: adds and removes hosted agents to match the ledger.
-    pub(super) fn on_moved(&mut self, context: &Context, now: &Now) {
+    pub(super) fn on_roster_changed(&mut self, context: &Context, now: &Now) {
         let hosted = context
             .topology
             .roster()
@@ -299,7 +299,7 @@ impl Host {
 
     /// Passes an authorised message to the agents.
     fn apply(&mut self, context: &Context, now: &Now, message: &HostMessage) {
-        self.note(context, now, message);
+        self.record_message(context, now, message);
 
         self.agents
             .set_mesh_offset_us(now.mesh.since_us(TimeUs(now.wall_us)));
@@ -314,7 +314,7 @@ impl Host {
     }
 
     /// Updates the host's own records from a message addressed to its agents.
-    fn note(&mut self, context: &Context, now: &Now, message: &HostMessage) {
+    fn record_message(&mut self, context: &Context, now: &Now, message: &HostMessage) {
         if let HostMessage::Cancel { event, .. } = message {
             context.shared.forget(*event);
         }
@@ -391,7 +391,7 @@ impl Host {
     /// items for the same cluster lead.
     fn send_reply(&mut self, context: &mut Context, reply: HostReply, bundles: &mut Bundles) {
         self.copy_to_orchestrators(&reply, bundles);
-        let said = self.said(&context.shared, &reply);
+        let said = self.collect_answers(&context.shared, &reply);
         match self.lead_of(context, reply.cluster) {
             Some(lead) if said.is_empty() => bundles.push(lead, Bundled::Answers(reply)),
             Some(lead) => context.transport.send(lead, Message::Reply { reply, said }),
@@ -404,8 +404,8 @@ impl Host {
 
     /// Computes the agents' answers to event questions. Also records their processing times and
     /// whether they were late.
-    fn said(&mut self, shared: &Shared, reply: &HostReply) -> Vec<EventAnswers> {
-        let mut said: BTreeMap<EventId, BTreeMap<String, Vec<AgentId>>> = BTreeMap::new();
+    fn collect_answers(&mut self, shared: &Shared, reply: &HostReply) -> Vec<EventAnswers> {
+        let mut answers: BTreeMap<EventId, BTreeMap<String, Vec<AgentId>>> = BTreeMap::new();
         for answer in &reply.answers {
             let staged = answer
                 .body
@@ -450,14 +450,15 @@ impl Host {
                     other => other,
                 };
 
-                let known = AgentFacts {
+                let facts = AgentFacts {
                     context,
                     class: spec.class,
                     frozen,
                     vacant,
                 };
-                if let Some(text) = question.answer(&known) {
-                    said.entry(event)
+                if let Some(text) = question.answer(&facts) {
+                    answers
+                        .entry(event)
                         .or_default()
                         .entry(text)
                         .or_default()
@@ -466,7 +467,8 @@ impl Host {
             }
         }
 
-        said.into_iter()
+        answers
+            .into_iter()
             .map(|(event, groups)| EventAnswers {
                 event,
                 groups: groups

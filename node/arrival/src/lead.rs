@@ -70,7 +70,7 @@ impl Lead {
 
     /// Updates the tracked clusters to match this node's leases. Returns `true` if a cluster was
     /// added or regained.
-    pub(super) fn refresh(&mut self, context: &Context, now: &Now, moved: bool) -> bool {
+    pub(super) fn refresh(&mut self, context: &Context, now: &Now, roster_changed: bool) -> bool {
         let mut added = false;
         let topology = &context.topology;
         let held = context.view.led_by(context.me, now.mesh);
@@ -84,7 +84,7 @@ impl Lead {
 
         for (cluster, tenure) in held {
             if topology.has_agents(cluster) {
-                added |= self.hold(context, now, cluster, tenure, moved);
+                added |= self.hold(context, now, cluster, tenure, roster_changed);
             }
         }
 
@@ -105,9 +105,9 @@ impl Lead {
         now: &Now,
         cluster: ClusterId,
         tenure: Tenure,
-        moved: bool,
+        roster_changed: bool,
     ) -> bool {
-        let known = self.clusters.contains_key(&cluster);
+        let is_tracked = self.clusters.contains_key(&cluster);
         let led = self.clusters.entry(cluster).or_insert_with(|| {
             let params = context.rules.params_in(cluster.sector);
             LedCluster::new(
@@ -118,11 +118,11 @@ impl Lead {
 
         let returned = led.parked_us.take().is_some();
         led.tenure = tenure;
-        if !known || moved {
+        if !is_tracked || roster_changed {
             led.machine_mut()
                 .set_agents(now.mesh, &context.topology.agents_of(cluster));
         }
-        !known || returned
+        !is_tracked || returned
     }
 
     /// Applies changed rules and sends new lead-time reports immediately, without waiting for the
@@ -156,21 +156,21 @@ impl Lead {
     /// Excludes frozen, denied and quarantined agents from events.
     pub(super) fn apply_freezes(&mut self, context: &Context, now: &Now) {
         for (cluster, led) in &mut self.clusters {
-            let out = context.topology.records_of(*cluster).filter(|agent| {
+            let excluded = context.topology.records_of(*cluster).filter(|agent| {
                 context.quarantined.contains(&agent.id)
                     || context
                         .freezes
                         .is_stopped(agent.id, agent.capabilities, *cluster, now.mesh)
             });
-            let out: BTreeSet<AgentId> = out.map(|agent| agent.id).collect();
-            let quarantined = out
+            let excluded: BTreeSet<AgentId> = excluded.map(|agent| agent.id).collect();
+            let quarantined = excluded
                 .iter()
                 .copied()
                 .filter(|agent| context.quarantined.contains(agent))
                 .collect();
 
             led.machine_mut().set_quarantined(quarantined);
-            led.machine_mut().set_frozen(out);
+            led.machine_mut().set_frozen(excluded);
         }
     }
 

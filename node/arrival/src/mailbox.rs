@@ -106,12 +106,12 @@ impl<T> Receiver<T> {
 
     fn next(&self) -> Result<T, RecvError> {
         let mut queue = self.0.queue();
-        let nothing = if queue.is_closed {
+        let error = if queue.is_closed {
             RecvError::Closed
         } else {
             RecvError::Empty
         };
-        queue.waiting.pop_front().ok_or(nothing)
+        queue.waiting.pop_front().ok_or(error)
     }
 
     /// Receives the next item without blocking.

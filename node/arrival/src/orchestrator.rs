@@ -3,7 +3,7 @@
 //!
 //! Any node can be an orchestrator. An event passes through it in four steps:
 //!
-//! 1. `ask` queues the request until the sectors have sent their lead-time reports.
+//! 1. `enqueue` holds the request until the sectors have sent their lead-time reports.
 //! 2. `plan` chooses the agents and T. The client signs the result and submits it.
 //! 3. `start` checks the signed event, opens its report and sends it to the coordinators.
 //! 4. `on_up` passes their summaries to the [`ParentMachine`], and `publish` updates the report.
@@ -84,8 +84,8 @@ impl Orchestrator {
     }
 
     /// Handles a roster change.
-    pub(super) fn on_moved(&mut self) {
-        self.subscriptions.on_moved();
+    pub(super) fn on_roster_changed(&mut self) {
+        self.subscriptions.on_roster_changed();
     }
 
     /// Renews the report subscriptions and drops the state of unsubscribed sectors.
@@ -112,15 +112,15 @@ impl Orchestrator {
 
     /// Queues a plan or start request. The request runs once all affected sectors have reported.
     /// After a timeout, it runs with the reports that are available.
-    pub(super) fn ask(&mut self, context: &mut Context, ask: OrchestratorRequest) {
+    pub(super) fn enqueue(&mut self, context: &mut Context, request: OrchestratorRequest) {
         if self.waiting.len() >= WAITING_MAX {
             debug!(
                 limit = WAITING_MAX,
                 "event refused: too many requests are waiting"
             );
-            return ask.refuse(EventError::Busy);
+            return request.refuse(EventError::Busy);
         }
-        self.waiting.push((context.clock.now().wall_us, ask));
+        self.waiting.push((context.clock.now().wall_us, request));
         self.answer_waiting(context);
     }
 
@@ -131,21 +131,21 @@ impl Orchestrator {
         }
 
         let now = context.clock.now();
-        for (since_us, ask) in std::mem::take(&mut self.waiting) {
+        for (since_us, request) in std::mem::take(&mut self.waiting) {
             if since_us.saturating_add(WAIT_US) <= now.wall_us {
                 debug!(
                     waited_us = now.wall_us.saturating_sub(since_us),
                     "stopped waiting for lead-time reports"
                 );
                 self.subscriptions.give_up(now.wall_us);
-            } else if !self.has_reports_for(context, &ask, &now) {
-                self.waiting.push((since_us, ask));
+            } else if !self.has_reports_for(context, &request, &now) {
+                self.waiting.push((since_us, request));
                 continue;
             }
 
-            match ask {
-                OrchestratorRequest::Plan(ask, answer) => {
-                    let planned = self.plan(context, &ask);
+            match request {
+                OrchestratorRequest::Plan(request, answer) => {
+                    let planned = self.plan(context, &request);
                     if let Err(refusal) = &planned {
                         debug!(reason = refusal.to_string(), "event plan refused");
                     }
@@ -173,9 +173,9 @@ impl Orchestrator {
     }
 
     /// Returns whether every needed sector has reported or is known to be lost.
-    fn has_reports_for(&self, context: &Context, ask: &OrchestratorRequest, now: &Now) -> bool {
+    fn has_reports_for(&self, context: &Context, request: &OrchestratorRequest, now: &Now) -> bool {
         let health = context.view.health();
-        needed_sectors(context, ask).iter().all(|sector| {
+        needed_sectors(context, request).iter().all(|sector| {
             health.silent.contains(sector) || !self.subscriptions.awaits(*sector, now.wall_us)
         })
     }
@@ -535,9 +535,9 @@ fn direct_programs(context: &Context, event: &Event) -> Result<Vec<AgentLink>, I
 }
 
 /// Returns the sectors that must report before a request can run.
-fn needed_sectors(context: &Context, ask: &OrchestratorRequest) -> Vec<SectorId> {
+fn needed_sectors(context: &Context, request: &OrchestratorRequest) -> Vec<SectorId> {
     let topology = &context.topology;
-    let only = match ask {
+    let only = match request {
         OrchestratorRequest::Plan(plan, _) => plan.request.sector,
         OrchestratorRequest::Start(event, Admission::InTime, _)
             if needs_lead_time(&event.event) =>

@@ -36,7 +36,7 @@ impl ParticipationLog {
     /// Starts a record for an event. Several cluster leads may announce the same event; only the
     /// first announcement counts.
     pub(super) fn on_announced(&mut self, event: EventId, target: TimeUs, now: TimeUs) {
-        if self.0.iter().any(|known| known.event == event) {
+        if self.0.iter().any(|entry| entry.event == event) {
             return;
         }
         self.0.truncate(EVENTS_MAX - 1);
@@ -54,54 +54,54 @@ impl ParticipationLog {
     /// Counts an emulated agent's release. `target_wall_us` and the times in `record` are
     /// wall-clock times.
     pub(super) fn on_record(&mut self, record: &HarnessRecord, target_wall_us: i64) {
-        let Some(known) = self.0.iter_mut().find(|known| known.event == record.event) else {
+        let Some(entry) = self.0.iter_mut().find(|entry| entry.event == record.event) else {
             return;
         };
         let Some(released_us) = record.released_us else {
             return;
         };
         let count = if released_us.abs_diff(target_wall_us) <= WINDOW_US {
-            &mut known.on_time
+            &mut entry.on_time
         } else if record
             .armed_us
             .is_none_or(|armed_us| armed_us > target_wall_us)
         {
-            &mut known.unprepared
+            &mut entry.unprepared
         } else {
-            &mut known.off_target
+            &mut entry.off_target
         };
         *count = count.saturating_add(1);
     }
 
     /// Counts the start that a program reported.
     pub(super) fn on_started(&mut self, event: EventId, error_us: i64) {
-        let Some(known) = self.0.iter_mut().find(|known| known.event == event) else {
+        let Some(entry) = self.0.iter_mut().find(|entry| entry.event == event) else {
             return;
         };
         let count = if error_us.unsigned_abs() <= WINDOW_US {
-            &mut known.on_time
+            &mut entry.on_time
         } else {
-            &mut known.off_target
+            &mut entry.off_target
         };
         *count = count.saturating_add(1);
     }
 
     /// Counts an attached agent's miss.
     pub(super) fn on_missed(&mut self, event: EventId, reason: MissReason) {
-        let Some(known) = self.0.iter_mut().find(|known| known.event == event) else {
+        let Some(entry) = self.0.iter_mut().find(|entry| entry.event == event) else {
             return;
         };
         let count = if reason == MissReason::NotReady {
-            &mut known.unprepared
+            &mut entry.unprepared
         } else {
-            &mut known.missed
+            &mut entry.missed
         };
         *count = count.saturating_add(1);
     }
 
     /// Removes the record of a cancelled event.
     pub(super) fn forget(&mut self, event: EventId) {
-        self.0.retain(|known| known.event != event);
+        self.0.retain(|entry| entry.event != event);
     }
 
     /// Returns the records, most recently announced event first.

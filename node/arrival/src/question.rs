@@ -45,9 +45,9 @@ impl Question {
 
     fn read(payload: &[u8]) -> Result<Self, UnknownQuestion> {
         let mut parts = payload.splitn(2, |byte| *byte == b'\n');
-        let word = parts.next().unwrap_or_default();
+        let name = parts.next().unwrap_or_default();
         let input = parts.next().unwrap_or_default();
-        Ok(match String::from_utf8_lossy(word).parse()? {
+        Ok(match String::from_utf8_lossy(name).parse()? {
             QuestionKind::ContextHash => Self::ContextHash,
             QuestionKind::Class => Self::Class,
             QuestionKind::State => Self::State,
@@ -55,12 +55,12 @@ impl Question {
         })
     }
 
-    pub(super) fn answer(self, known: &AgentFacts) -> Option<String> {
+    pub(super) fn answer(self, facts: &AgentFacts) -> Option<String> {
         Some(match self {
-            Self::ContextHash => known.context.to_string(),
-            Self::Class => known.class.to_string(),
-            Self::State if known.frozen => "frozen".to_owned(),
-            Self::State if known.vacant => "offline".to_owned(),
+            Self::ContextHash => facts.context.to_string(),
+            Self::Class => facts.class.to_string(),
+            Self::State if facts.frozen => "frozen".to_owned(),
+            Self::State if facts.vacant => "offline".to_owned(),
             Self::State => "active".to_owned(),
             Self::Digest(hash) => hash.to_string(),
             Self::Unknown => return None,

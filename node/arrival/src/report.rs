@@ -23,7 +23,7 @@ pub(super) const REPORTS_MAX: usize = 256;
 /// counts.
 const ROWS_MAX: usize = 100_000;
 
-/// The latest counts that have arrived.
+/// The kind of message that the report's current counts come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Basis {
     Nothing,
@@ -171,8 +171,8 @@ impl ReportEntry {
         self.basis >= Basis::Summary
     }
 
-    /// Gives each of the `involved` agents a row. Unless an action lists its agents, a cluster lead
-    /// may enrol one that attached after the start.
+    /// Adds a row for each of the `involved` agents that has none. Unless an action lists its
+    /// agents, a cluster lead may enrol an agent that attached after the start.
     pub(super) fn add_latecomers<'a>(&mut self, involved: impl Iterator<Item = &'a AgentRecord>) {
         let is_open_to_all = self.is_action && !self.lists_agents;
         if !is_open_to_all {

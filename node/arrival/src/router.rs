@@ -70,14 +70,14 @@ impl Router {
                 self.on_frame(from, arrived_us, &frame);
                 drop(permit);
             }
-            Input::OrchestratorRequest(ask) => {
+            Input::OrchestratorRequest(request) => {
                 self.refresh();
                 self.orchestrator.watch_all(&mut self.context);
                 // The set of subscribed sectors may have grown. Publish the warm-up state soon so
                 // that readers do not see stale progress.
                 self.next_publish_us = self.context.clock.now().wall_us;
                 self.deliver_local();
-                self.orchestrator.ask(&mut self.context, ask);
+                self.orchestrator.enqueue(&mut self.context, request);
             }
             Input::Cancel { event, answer } => {
                 let _ = answer.send(self.orchestrator.cancel(&mut self.context, event));
@@ -185,22 +185,22 @@ impl Router {
             self.lead.on_rules(context, &now);
         }
 
-        let moved = context.refresh_topology();
-        if moved {
-            self.orchestrator.on_moved();
-            self.host.on_moved(context, &now);
+        let roster_changed = context.refresh_topology();
+        if roster_changed {
+            self.orchestrator.on_roster_changed();
+            self.host.on_roster_changed(context, &now);
         }
-        let added = self.lead.refresh(context, &now, moved);
+        let added = self.lead.refresh(context, &now, roster_changed);
         self.coordinator.refresh(context, &now);
 
-        let frozen = context.refresh_freezes();
-        if context.refresh_quarantine() || frozen || moved || added {
+        let freezes_changed = context.refresh_freezes();
+        if context.refresh_quarantine() || freezes_changed || roster_changed || added {
             self.host.apply_freezes(context, &now);
             self.lead.apply_freezes(context, &now);
         }
 
         self.orchestrator.watch(context, &now);
-        if now.wall_us >= self.next_publish_us || frozen {
+        if now.wall_us >= self.next_publish_us || freezes_changed {
             self.publish(&now);
         }
     }
@@ -312,8 +312,8 @@ impl Router {
                 self.lead
                     .on_reply(&mut self.context, now, from, &reply, &said)
             }
-            // An item may scan all events or agents of its role, so the sender's limits also apply
-            // here.
+            // Enforce the batch limits that a correct sender observes, because handling one item
+            // may scan all events or agents of a role.
             Message::Bundle { items } if items.len() > ITEMS_MAX => Err(Refusal::Oversized {
                 items: items.len(),
                 limit: ITEMS_MAX,
@@ -413,12 +413,12 @@ impl Router {
         reports: Vec<ClusterLeadTimes>,
         now: &Now,
     ) -> Result<(), Refusal> {
-        let judged = reports
+        let results = reports
             .into_iter()
             .map(|ClusterLeadTimes { tenure, report }| {
                 self.accept_up(from, Some(tenure), UpMessage::LeadTimes(report), &[], now)
             });
-        judged.fold(Ok(()), Result::and)
+        results.fold(Ok(()), Result::and)
     }
 
     /// Processes each item of a batch independently. A refused item does not affect the others.

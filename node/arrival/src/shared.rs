@@ -196,19 +196,19 @@ impl Shared {
         event: EventId,
         update: impl FnOnce(&mut ReportEntry),
     ) -> bool {
-        let known = self.reports.lock().get_mut(event).map(update).is_some();
+        let is_updated = self.reports.lock().get_mut(event).map(update).is_some();
         let is_cancelled_switch = self
             .reports
             .lock()
             .get(event)
-            .is_some_and(|it| it.cancelled && it.switches_context);
+            .is_some_and(|entry| entry.cancelled && entry.switches_context);
         if let Some(programs) = self.programs.get()
             && is_cancelled_switch
         {
             programs.cancel_context(event);
         }
         self.bump();
-        known
+        is_updated
     }
 
     pub(super) fn report(&self, event: EventId) -> Option<EventReport> {

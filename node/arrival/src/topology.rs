@@ -223,7 +223,8 @@ impl Topology {
             .filter(|a| event.selects(a.id, a.class, a.capabilities.0, a.cluster))
     }
 
-    /// Reads only one sector, so that a coordinator's cost per event does not grow with the mesh.
+    /// Returns the agents that an event selects in one sector. It reads only that sector, so that a
+    /// coordinator's cost per event does not grow with the mesh.
     fn selected_in<'a>(
         &'a self,
         event: &'a Event,

@@ -1,8 +1,8 @@
 //! Group commit of many small files.
 //!
-//! Each `fsync` waits for the disk. One `syncfs` does so once for all files, but also writes
-//! whatever other programs have left in the page cache. The choice therefore depends on how much
-//! that is.
+//! Each `fsync` waits for the disk. A single `syncfs` waits only once for all files, but also
+//! flushes other programs' dirty pages. The choice therefore depends on how much dirty data the
+//! machine has.
 
 use std::io;
 use std::path::Path;
@@ -11,15 +11,15 @@ use mesh30k_platform::disk::{SEPARATE_SYNCS_MAX, sync_files};
 
 /// Up to this many files are always synced one by one.
 const FEW_FILES: usize = 4;
-/// One `syncfs` may write this many unrelated bytes for each `fsync` that it saves. Both take about
-/// equally long.
+/// Amount of unrelated dirty data that `syncfs` may flush for each `fsync` that it replaces.
+/// Writing this much takes about as long as one `fsync`.
 const DIRTY_BYTES_PER_FILE: u64 = 1 << 20;
 
 /// Like [`sync_files`], but chooses the faster way for the number of files and the machine's
 /// pending writes.
 pub fn sync_group(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
     let worthwhile_bytes = DIRTY_BYTES_PER_FILE.saturating_mul(files.len() as u64);
-    // An error of the whole file system may concern other files, so the separate syncs then decide.
+    // A `syncfs` error may concern unrelated files, so on failure fall back to per-file syncs.
     if files.len() > FEW_FILES
         && dirty_bytes().is_some_and(|dirty| dirty <= worthwhile_bytes)
         && sync_file_system(root).is_ok()
@@ -30,7 +30,7 @@ pub fn sync_group(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
     for batch in files.chunks(SEPARATE_SYNCS_MAX) {
         if batch.len() > FEW_FILES {
             for file in batch {
-                // This is only a hint. The sync reports a failure.
+                // This is only a hint. Any real failure is reported by the sync below.
                 let _ = start_writing(file.as_ref());
             }
         }
@@ -39,7 +39,7 @@ pub fn sync_group(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns how much the whole machine has yet to write, if the operating system says so.
+/// Returns the amount of unwritten data in the machine's page cache, if it is available.
 fn dirty_bytes() -> Option<u64> {
     parse_dirty_bytes(&std::fs::read_to_string("/proc/meminfo").ok()?)
 }

@@ -17,15 +17,15 @@
 //!   so no node can use or detect another owner's blob by guessing its hash.
 //! - **A hash grants nothing.** Every read needs a [`Ticket`] from the owner. A node gives the same
 //!   answer to a request without a valid ticket as to a request for a blob that it does not have.
-//! - **A listing grants nothing** until the owner adds it to the blob's pin. Its buyers then get
-//!   tickets.
-//! - **Content grants nothing.** A ticket covers the files that a blob lists only if the owner
-//!   calls it a directory.
+//! - **A market listing grants no access** until the owner adds it to the blob's pin. Its buyers
+//!   then get tickets.
+//! - **A blob's content grants no access.** A ticket covers the files that a blob lists only if the
+//!   owner declares the blob to be a directory.
 //! - **Only verified bytes are written or sent.** Each 16 KiB block is checked against the hash
 //!   with a Merkle proof.
 //! - **A leased blob is never evicted.**
-//! - **The quota never costs a result.** One that waits for its requester does not count; see
-//!   [`Blobs::import_result`].
+//! - **A full quota never loses a result.** A result that is waiting for its requester is exempt
+//!   from the quota; see [`Blobs::import_result`].
 //!
 //! `docs/adr/0066-blobs.md` explains these decisions.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]

@@ -58,7 +58,8 @@ pub(crate) struct Server {
     roster: SharedRoster,
     delivery_node: DeliveryNode,
     must_refuse: MustRefuse,
-    /// Peers take turns at the threads. One request may have to decode a large listing.
+    /// Shares the reader threads fairly among peers, since one request may have to decode a large
+    /// listing.
     readers: KeyedBudget<NodeId>,
     /// The nodes that have fetched each of this node's blobs, in the order in which they started.
     downloaders: Mutex<LruCache<Hash, Vec<NodeId>>>,
@@ -139,7 +140,7 @@ impl Server {
 
         let server = Arc::clone(self);
         supervise::spawn("blob-request", async move {
-            let _turn = server.readers.of(sender).acquire(1).await;
+            let _reader_permit = server.readers.of(sender).acquire(1).await;
             let worker = Arc::clone(&server);
             let response = on_pool(move || {
                 let _span = span.enter();
@@ -172,7 +173,7 @@ impl Server {
             }
             BlobRequest::Replicate(order) => ReplicaOrder::answer(&self.replicate(sender, order)),
             BlobRequest::Release { blob } => {
-                Release::answer(&self.store.reported(self.hosted.release(sender, &blob)))
+                Release::answer(&self.store.ok_or_log(self.hosted.release(sender, &blob)))
             }
             BlobRequest::Purchase {
                 listing,
@@ -231,7 +232,7 @@ impl Server {
         }
         let files: Arc<[BlobRef]> = self
             .store
-            .reported(self.store.files(&self.store.peek(owner, tree)?))?
+            .ok_or_log(self.store.files(&self.store.peek(owner, tree)?))?
             .into_iter()
             .flatten()
             .collect();
@@ -265,12 +266,13 @@ impl Server {
             return None;
         }
 
-        // Take the download first. It ends only after the blob has become complete.
+        // Get the download before checking for completion. It ends only after the blob is complete,
+        // so at least one of the two is seen.
         let partial = lease.partial();
         let (available, encoded) = if lease.is_complete() {
             (
                 size,
-                self.store.reported(self.store.encode(&lease, &range))?,
+                self.store.ok_or_log(self.store.encode(&lease, &range))?,
             )
         } else {
             let partial = partial?;
@@ -291,8 +293,9 @@ impl Server {
         })
     }
 
-    /// Names the latest nodes that started this download before `sender`, and the replicas. A node
-    /// is never sent to a later one, so downloads cannot wait for each other in a cycle.
+    /// Returns other holders for `sender`: the most recent nodes that started this download before
+    /// it, and the replica hosts. Later downloaders are never returned, which prevents cyclic
+    /// waits.
     fn locate(&self, sender: NodeId, claim: &Claim) -> Option<Vec<NodeId>> {
         self.authorise(sender, claim)
             .filter(|lease| lease.owner() == self.store.me)?;
@@ -369,7 +372,7 @@ impl Server {
             .get(&blob.hash)
             .filter(|pin| pin.blob == blob && pin.settings.listings.contains(listing))?;
         self.store
-            .reported(self.store.get_declared(blob, pin.settings.is_directory))?;
+            .ok_or_log(self.store.get_declared(blob, pin.settings.is_directory))?;
 
         if buyer.and_then(|buyer| (self.delivery_node)(&buyer, listing)) != Some(sender) {
             return Some(SaleStatus::ForSale {
@@ -401,7 +404,7 @@ impl Server {
             return None;
         }
 
-        self.store.reported(self.hosted.replicate(order))
+        self.store.ok_or_log(self.hosted.replicate(order))
     }
 }
 

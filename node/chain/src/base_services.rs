@@ -131,7 +131,8 @@ impl BaseServices {
         };
         let service = tokio::task::block_in_place(|| crate::start(ledger))?;
 
-        // The network handles no command until it has the first plan.
+        // The network starts paused, and handles no command until it receives its first connection
+        // plan.
         if !control.is_membership_closed() {
             HubService::start(roster.clone(), control.clone(), service.handle.clone());
         }

@@ -121,7 +121,7 @@ impl Epochs {
         mut self,
         groups: Arc<ProcessGroups>,
     ) -> Result<(), LedgerStartError> {
-        let first = self.begin(&groups).await?;
+        let first_role = self.begin(&groups).await?;
 
         let (orders, ordered) = mpsc::channel(1);
         let ledger = self.ledger.clone();
@@ -145,7 +145,7 @@ impl Epochs {
             );
         }
 
-        supervise::spawn_critical("ledger", self.run(first, groups, ordered));
+        supervise::spawn_critical("ledger", self.run(first_role, groups, ordered));
         Ok(())
     }
 
@@ -189,7 +189,8 @@ impl Epochs {
                         () = branch.until(|branch| !branch.may_vote(seat.round)) => Outcome::BranchChanged,
                     };
                     self.votes = Some(seat.votes);
-                    // At the end of an epoch, the group lingers. See `delete_old_groups`.
+                    // At the end of an epoch, keep the group running for lagging members.
+                    // `delete_old_groups` stops it later.
                     let lingers =
                         matches!(outcome, Outcome::Ended(Ended::Closed | Ended::EpochOver));
                     if !matches!(self.ledger.reader().outdated(), Ok(None)) || !lingers {
@@ -236,7 +237,7 @@ impl Epochs {
             role = match outcome {
                 Outcome::Ended(Ended::Closed) => return,
                 Outcome::Ended(Ended::EpochOver | Ended::SignLogFailed)
-                | Outcome::BranchChanged => self.go_on(&groups).await,
+                | Outcome::BranchChanged => self.next_role(&groups).await,
                 Outcome::Unfence(exit) => {
                     fencing::lift(
                         &self.ledger,
@@ -246,47 +247,48 @@ impl Epochs {
                         exit,
                     )
                     .await;
-                    self.go_on(&groups).await
+                    self.next_role(&groups).await
                 }
                 Outcome::Stuck => EpochRole::Syncing { after_blocks: 1 },
                 Outcome::Recover(order) => {
                     member_recovery::apply(&self.ledger, &self.key, order).await;
-                    self.go_on(&groups).await
+                    self.next_role(&groups).await
                 }
             };
         }
     }
 
-    async fn go_on(&mut self, groups: &Arc<ProcessGroups>) -> EpochRole {
+    async fn next_role(&mut self, groups: &Arc<ProcessGroups>) -> EpochRole {
         match self.begin(groups).await {
-            Ok(part) => part,
+            Ok(role) => role,
             Err(error) => super::stop_process(&error),
         }
     }
 
     async fn begin(&mut self, groups: &Arc<ProcessGroups>) -> Result<EpochRole, LedgerStartError> {
-        let epochal = self.read()?;
-        self.peers.follow(epochal.validators.clone());
+        let start = self.read_epoch_start()?;
+        self.peers.follow(start.validators.clone());
         if let Some(outdated) = self.ledger.reader().outdated()? {
             self.ledger.role().set_validator(None);
             return Ok(EpochRole::Outdated(outdated));
         }
 
-        let current = GroupId::global(epochal.epoch.0, epochal.round.0);
+        let current = GroupId::global(start.epoch.0, start.round.0);
         supervise::spawn("old-epoch", delete_old_groups(Arc::clone(groups), current));
-        let seat = epochal
+        let seat = start
             .validators
             .0
             .iter()
             .find(|seat| seat.key == self.key.public())
             .map(|seat| seat.node);
-        let epoch = epochal.epoch;
-        let round = epochal.round;
-        let validators = epochal.validators.len();
+        let epoch = start.epoch;
+        let round = start.round;
+        let validators = start.validators.len();
 
         let is_fenced = self.ledger.reader().store().fence()?.is_some();
         if self.was_fenced && !is_fenced {
-            // A fence ends with a new key or a new round, and the old votes bind neither.
+            // The fence was lifted with a new key or a new round, so the old votes no longer
+            // matter.
             let store = self.ledger.reader().store();
             tokio::task::block_in_place(|| database::retire_sign_log(store, &self.sign_log))
                 .unwrap_or_else(|error| super::stop_process(&error));
@@ -299,8 +301,8 @@ impl Epochs {
                 .read(|state| fencing::advice(&self.ledger, state, &[]))?;
             self.ledger.health().set_silent(advice.as_deref());
         } else if seat.is_none() && !self.ledger.reader().genesis().kind().is_membership_closed() {
-            // A private mesh keeps the reason. It would otherwise seat this node again, with the
-            // same unusable sign-log.
+            // Clear the reason for not signing only on a public network. A private mesh would
+            // otherwise make this node a validator again, with the same unusable sign-log.
             self.ledger.health().set_silent(None);
         }
 
@@ -309,24 +311,24 @@ impl Epochs {
             Some(_) if !self.ledger.trust().branch().may_vote(round) => {
                 tracing::info!(%epoch, %round, "not voting, because of a recovery");
                 Ok(EpochRole::Suspended(
-                    Box::new(self.observe(epochal)?),
+                    Box::new(self.start_observer(start)?),
                     round,
                 ))
             }
             Some(me) if !is_fenced => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
-                self.vote(me, epochal, groups).await
+                self.start_validator(me, start, groups).await
             }
             _ => {
                 tracing::info!(%epoch, validators, "starting epoch as an observer");
-                Ok(EpochRole::Observer(Box::new(self.observe(epochal)?)))
+                Ok(EpochRole::Observer(Box::new(self.start_observer(start)?)))
             }
         }
     }
 
-    fn read(&self) -> Result<EpochStart, LedgerStartError> {
+    fn read_epoch_start(&self) -> Result<EpochStart, LedgerStartError> {
         let store = self.ledger.reader().store();
-        let (epoch, validators, here) = self.ledger.reader().read(|state| {
+        let (epoch, validators, state_tip) = self.ledger.reader().read(|state| {
             Ok::<_, StateError>((
                 query::epoch(state)?,
                 query::validator_set(state)?,
@@ -335,10 +337,10 @@ impl Epochs {
         })?;
 
         let genesis = FinalTip {
-            height: here.height,
-            block: here.block,
+            height: state_tip.height,
+            block: state_tip.block,
             commitment: Hash::ZERO,
-            time: here.time,
+            time: state_tip.time,
         };
         let tip = store.final_tip()?.unwrap_or(genesis);
 
@@ -349,18 +351,18 @@ impl Epochs {
         }
         Ok(EpochStart {
             epoch,
-            round: here.round,
+            round: state_tip.round,
             validators,
             tip,
-            // A full disk may have no report.
+            // Use the report in memory, because a full disk may have prevented writing the file.
             halted: self.ledger.halt_state().report().map(Arc::unwrap_or_clone),
         })
     }
 
-    async fn vote(
+    async fn start_validator(
         &mut self,
         me: NodeId,
-        epochal: EpochStart,
+        start: EpochStart,
         groups: &ProcessGroups,
     ) -> Result<EpochRole, LedgerStartError> {
         let EpochStart {
@@ -369,7 +371,7 @@ impl Epochs {
             validators,
             tip,
             halted,
-        } = epochal;
+        } = start;
         let context = self.ledger.reader().context();
         let store = self.ledger.reader().store().clone();
         let members: BTreeSet<u64> = validators.0.iter().map(|seat| seat.node.0).collect();
@@ -471,13 +473,13 @@ impl Epochs {
         ))
     }
 
-    fn observe(&self, epochal: EpochStart) -> Result<ObserverDriver, LedgerStartError> {
+    fn start_observer(&self, start: EpochStart) -> Result<ObserverDriver, LedgerStartError> {
         let EpochStart {
             validators,
             tip,
             halted,
             ..
-        } = epochal;
+        } = start;
         self.ledger.role().set_validator(None);
         self.ledger.metrics().conduct.missed.set(0);
 

@@ -159,7 +159,8 @@ impl ChainHealth {
         if is_waiting || matches!(self.0.reader.outdated(), Ok(Some(_))) {
             return None;
         }
-        // The chain waits for this node, and not for lost validators.
+        // A fenced sole validator stalls the chain itself, so report the fence and not lost
+        // validators.
         if has_one_validator
             && matches!(self.0.reader.store().fence(), Ok(Some(_)))
             && let Some(reason) = self.silent()
@@ -184,8 +185,8 @@ impl ChainHealth {
     }
 
     /// Returns the proposer and the height of a split order in the current epoch and round, if the
-    /// chain has stopped. The evidence relies on the voters' word, so it names no offender while
-    /// the chain advances.
+    /// chain has stalled. The evidence relies on the voters' claims, so no offender is reported
+    /// while the chain advances.
     pub fn split_order(&self) -> Option<(NodeId, Height)> {
         if self.0.reader.still_ms() <= NO_PROGRESS_MS {
             return None;
@@ -197,10 +198,12 @@ impl ChainHealth {
             .read(|state| Some((query::epoch(state).ok()?, query::tip(state).ok()?.round)))?;
 
         let entries = self.0.evidence.entries();
-        let headers = entries.iter().filter_map(|(_, kept)| match &kept.evidence {
-            Evidence::SplitOrder { first, .. } => Some(first.header.header),
-            _ => None,
-        });
+        let headers = entries
+            .iter()
+            .filter_map(|(_, entry)| match &entry.evidence {
+                Evidence::SplitOrder { first, .. } => Some(first.header.header),
+                _ => None,
+            });
         let latest = headers
             .filter(|header| (header.epoch, header.round) == current)
             .last();

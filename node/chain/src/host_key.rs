@@ -21,8 +21,8 @@ pub fn follow_host_key(
     let key = ActiveHostKey::from(identity.host_keys().newest().host());
     let ledger = ledger.clone();
     let finals = ledger.finals();
-    let mut known = None;
-    let signs = key.clone();
+    let mut current = None;
+    let active_key = key.clone();
 
     let mut refresh = move || {
         let public = ledger
@@ -30,11 +30,11 @@ pub fn follow_host_key(
             .nodes
             .get(&me)
             .map(|node| node.record.host_key);
-        let Some(public) = public.filter(|public| known != Some(*public)) else {
+        let Some(public) = public.filter(|public| current != Some(*public)) else {
             return;
         };
-        known = Some(public);
-        if !signs.take(identity.host_keys(), &public) {
+        current = Some(public);
+        if !active_key.take(identity.host_keys(), &public) {
             tracing::error!(%public, "the host key recorded in the ledger is missing from this \
                 node's key directory; a new key will be registered");
         }

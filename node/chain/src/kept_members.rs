@@ -1,18 +1,19 @@
 //! The allow list of members that the owner of a restored node has kept.
 //!
-//! A backup cannot know who was removed later, and a removed machine shows only the blocks from
-//! before its removal. So the node treats every other member as removed, whatever its ledger says:
+//! A backup does not record later removals, and a removed machine can hide its removal by serving
+//! only earlier blocks. The node therefore treats every member that is not on the list as removed,
+//! whatever its ledger says:
 //!
 //! - The roster omits it, so it is a guest on the network, and no witness for the fence.
 //! - Its key is no operator key, and this node accepts no transaction with its signature.
 //! - If such members could certify a block by themselves, only kept members may supply blocks.
 //! - This node's next recovery removes it from the ledger.
 //!
-//! Until its removal, such a member can bring in other machines, or itself under a new name. It may
-//! create invitations, and it knows the token with which it joined. So the list also applies to new
-//! members, unless the ledger shows that their invitation was out of its reach.
+//! Until its removal, such a member can add other machines, or itself under a new name. It may
+//! create invitations, and it knows the token with which it joined. The list therefore also applies
+//! to new members, unless the ledger shows that no refused member had access to their invitation.
 //!
-//! Only the owner ends a refusal. A newer ledger that still lists the member proves nothing,
+//! Only the owner can lift a refusal. A newer ledger that still lists the member proves nothing,
 //! because the lost disk may have had the only copy of the removal.
 
 use std::collections::BTreeSet;
@@ -26,13 +27,14 @@ use serde::{Deserialize, Serialize};
 
 const FILE: &str = "kept_members.json";
 
-/// The owner's answers at a restore.
+/// The members that the owner chose to keep during a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptMembers {
     /// The time of the backup's last block.
     pub backed_up_at: TimeMs,
-    /// A trusted invitation puts a member on the list if it joins after this time. It is the time
-    /// of the backup if the owner has kept the later members, and else that of the restore.
+    /// A member that joins after this time with a trusted invitation is added to the list. This is
+    /// the time of the backup if the owner chose to keep later members, and otherwise the time of
+    /// the restore.
     pub admits_after: TimeMs,
     /// The list does not apply to members that join after this time. It is `None` while a refused
     /// member may be able to bring in others.
@@ -59,8 +61,8 @@ impl KeptMembers {
             && !self.keys.contains(&member.account_key)
     }
 
-    /// Returns whether `member` is refused although the restore could not name it. Only a recovery
-    /// that the owner confirms may remove such a member.
+    /// Returns whether `member` is refused but joined after the backup, so that the owner was never
+    /// asked about it. Only a recovery that the owner confirms may remove such a member.
     pub(crate) fn awaits_decision_on(&self, member: &MemberRecord) -> bool {
         self.refuses(member) && member.joined > self.backed_up_at
     }
@@ -74,7 +76,8 @@ impl KeptMembers {
         now: TimeMs,
     ) -> Self {
         let mut list = self.clone();
-        // A fork can undo a removal.
+        // Make the list apply indefinitely again if a refused member is back. A fork can undo a
+        // removal.
         if list.refuses_permanent_member(members) {
             list.applies_until = None;
         }
@@ -88,7 +91,8 @@ impl KeptMembers {
             }
         }
 
-        // Until `admits_after`, the next block may bring another refused member.
+        // Set an end date only after `admits_after`. Before that, the next block may add another
+        // refused member.
         if now > list.admits_after && !list.refuses_permanent_member(members) {
             list.applies_until.get_or_insert(now);
         }

@@ -77,7 +77,7 @@ impl ObserverDriver {
     pub(crate) async fn run(mut self, feed: &mut mpsc::Receiver<Feed>) -> Ended {
         let mut tip_timer = shared_tick::interval(POLL_INTERVAL);
         // A node that replays the chain starts many epochs, and should not wait for a tick in each.
-        self.ask_ahead();
+        self.poll_if_idle();
 
         loop {
             if self.ledger.disk().is_read_only() && !self.wait_for_room(feed).await {
@@ -86,15 +86,15 @@ impl ObserverDriver {
             self.poll_hub();
             let pause = self.pause();
             let actions = tokio::select! {
-                fed = feed.recv() => match fed {
+                input = feed.recv() => match input {
                     Some(Feed::Announced(from, announcement)) => self.on_announcement(from, *announcement),
                     Some(Feed::Blocks(from, attempt, blocks)) => self.on_fetched(from, attempt, blocks),
-                    Some(Feed::ValidatorSetProof(from, shown)) => self.on_proof(from, &shown),
+                    Some(Feed::ValidatorSetProof(from, proof)) => self.on_proof(from, &proof),
                     None => return Ended::Closed,
                 },
                 event = self.hub_sync.next() => self.on_hub_event(event),
                 _ = tip_timer.tick() => {
-                    self.ask_ahead();
+                    self.poll_if_idle();
                     Vec::new()
                 }
                 () = tokio::time::sleep(pause) => self.observer.tick(now()),
@@ -114,7 +114,7 @@ impl ObserverDriver {
         loop {
             tokio::select! {
                 () = disk.writable() => return true,
-                fed = feed.recv() => if fed.is_none() {
+                input = feed.recv() => if input.is_none() {
                     return false;
                 }
             }
@@ -137,7 +137,8 @@ impl ObserverDriver {
             tracing::debug!(%from, height = %header.height, "block refused: it contradicts a checkpoint or recovery");
             return Vec::new();
         }
-        // The peer that relayed an announcement need not be the one that published it.
+        // Ignore gossip while only certain peers may supply blocks, because the peer that relayed
+        // an announcement need not be its publisher.
         if self.block_sources().is_some() || !self.is_current_round(header.round) {
             return Vec::new();
         }
@@ -159,7 +160,8 @@ impl ObserverDriver {
         attempt: u32,
         blocks: Vec<(Block, Certificate)>,
     ) -> Vec<ObserverAction> {
-        // The request may have been sent in an earlier epoch.
+        // Check the source again, because the request may have been sent in an earlier epoch,
+        // before the restriction applied.
         if self
             .block_sources()
             .is_some_and(|sources| !sources.contains(&peer))
@@ -207,7 +209,7 @@ impl ObserverDriver {
                 .follower
                 .keeps(self.observer.tip(), &block, &certificate)
             {
-                actions.extend(self.keep(block, certificate));
+                actions.extend(self.apply_retained(block, certificate));
             } else if self.is_current_round(block.header.round) {
                 actions.extend(self.observer.on_block(now(), from, block, certificate));
             }
@@ -362,11 +364,11 @@ impl ObserverDriver {
 
     /// Handles a peer's validator-set proof. If the proof contains a chain restart, immediately
     /// requests the blocks that precede the restart.
-    fn on_proof(&mut self, from: NodeId, shown: &ValidatorSetProof) -> Vec<ObserverAction> {
+    fn on_proof(&mut self, from: NodeId, proof: &ValidatorSetProof) -> Vec<ObserverAction> {
         if self.observer.halted().is_some() {
             return Vec::new();
         }
-        match self.ledger.reader().read(|state| shown.contradicts(state)) {
+        match self.ledger.reader().read(|state| proof.contradicts(state)) {
             Ok(false) => {}
             Ok(true) => {
                 tracing::warn!(%from, "ignoring a recovery that drops a final block or whose \
@@ -377,7 +379,7 @@ impl ObserverDriver {
         }
 
         let place = self.place();
-        let next = shown
+        let next = proof
             .validator_set_changes
             .iter()
             .find(|change| change.leads_to() > place);
@@ -391,7 +393,7 @@ impl ObserverDriver {
         };
         match self
             .follower
-            .on_proof(shown, authority, self.observer.tip(), place)
+            .on_proof(proof, authority, self.observer.tip(), place)
         {
             Ok(true) => {
                 self.apply_due_restart();
@@ -405,7 +407,7 @@ impl ObserverDriver {
 
     /// Applies a block retained by a restart command. The block becomes final if executing it gives
     /// the result stated in the command.
-    fn keep(&mut self, block: Block, certificate: Certificate) -> Vec<ObserverAction> {
+    fn apply_retained(&mut self, block: Block, certificate: Certificate) -> Vec<ObserverAction> {
         let tip = FinalTip::of(&block.header, &certificate);
         let voted = certificate.commitment;
         match self.execute(block, certificate) {
@@ -469,7 +471,7 @@ impl ObserverDriver {
     /// The node also polls while its last block is old, and while the last block of an epoch is
     /// due. The new validators cannot start without that block, and the old ones may stop before it
     /// is gossiped.
-    fn ask_ahead(&mut self) {
+    fn poll_if_idle(&mut self) {
         if self.peers.has_hubs() {
             // The long poll does not depend on gossip or on the validator set.
             return;
@@ -502,18 +504,18 @@ impl ObserverDriver {
     }
 
     pub(super) fn fetch_validator_set_proof_from(&self, node: NodeId, peer: PeerId) {
-        let Ok(known) = self.ledger.reader().authority(self.place()) else {
+        let Ok(authority) = self.ledger.reader().authority(self.place()) else {
             return;
         };
 
         let control = self.control.clone();
         let feeder = self.feeder.clone();
         supervise::spawn("validator-sets", async move {
-            let shown = validator_set_proof::ask(&control, peer, known.place()).await;
-            if let Some(shown) = shown.filter(|shown| !shown.validator_set_changes.is_empty()) {
+            let proof = validator_set_proof::ask(&control, peer, authority.place()).await;
+            if let Some(proof) = proof.filter(|proof| !proof.validator_set_changes.is_empty()) {
                 // The proof may be dropped. A full queue means that blocks are arriving, so the
                 // proof is not needed.
-                let _ = feeder.try_send(Feed::ValidatorSetProof(node, Box::new(shown)));
+                let _ = feeder.try_send(Feed::ValidatorSetProof(node, Box::new(proof)));
             }
         });
     }
@@ -533,11 +535,13 @@ impl ObserverDriver {
         let control = self.control.clone();
         let feeder = self.feeder.clone();
         supervise::spawn("blocks", async move {
-            if let Ok(Ok(blocks)) = call(&control, peer, GetBlocks { from, to }).await
-                && !blocks.is_empty()
-            {
-                // If the queue is full, drop the blocks. The observer requests them again.
-                let _ = feeder.try_send(Feed::Blocks((node, peer), attempt, blocks));
+            match call(&control, peer, GetBlocks { from, to }).await {
+                Ok(Ok(blocks)) if !blocks.is_empty() => {
+                    // If the queue is full, drop the blocks. The observer requests them again.
+                    let _ = feeder.try_send(Feed::Blocks((node, peer), attempt, blocks));
+                }
+                Ok(_) => {}
+                Err(error) => tracing::debug!(%peer, %error, "block request failed"),
             }
         });
     }
@@ -557,9 +561,9 @@ impl AnnouncementSink {
         let Some(side) = self.ledger.role().validator() else {
             return false;
         };
-        let names = |one: &Certificate| (one.height, one.block, one.commitment);
+        let identity = |one: &Certificate| (one.height, one.block, one.commitment);
         let answer = side.shared.core().tracker.answer(certificate.height);
-        matches!(answer, VoteAnswer::Certificate(own) if names(&own) == names(certificate))
+        matches!(answer, VoteAnswer::Certificate(own) if identity(&own) == identity(certificate))
     }
 
     /// Delivers an announcement received from `from`.

@@ -31,19 +31,21 @@ pub enum OffenceError {
 /// Returns [`OffenceError`] if the file has the wrong format or contains no offence.
 pub fn offences(json: &[u8]) -> Result<Vec<Equivocation>, OffenceError> {
     if let Ok(report) = serde_json::from_slice::<HaltReport>(json) {
-        let mut found: Vec<Equivocation> = Vec::new();
+        let mut offences: Vec<Equivocation> = Vec::new();
         for offence in report.evidence().iter().flat_map(Evidence::equivocations) {
             // Deduplicate: an offence is slashed only once, however much evidence there is.
-            if found.len() < OFFENCES_MAX
-                && !found.iter().any(|known| known.place() == offence.place())
+            if offences.len() < OFFENCES_MAX
+                && !offences
+                    .iter()
+                    .any(|known| known.place() == offence.place())
             {
-                found.push(offence);
+                offences.push(offence);
             }
         }
-        return if found.is_empty() {
+        return if offences.is_empty() {
             Err(OffenceError::Nothing)
         } else {
-            Ok(found)
+            Ok(offences)
         };
     }
 

@@ -102,28 +102,29 @@ impl Peers {
     /// snapshots at the same height, and the joining node has several sources for one snapshot.
     pub(crate) fn for_snapshots(&self, is_spent: impl Fn(&PeerId) -> bool) -> Vec<PeerId> {
         let own = self.control.local_peer_id();
-        let is_able =
+        let is_usable =
             |peer: &PeerId| *peer != own && self.control.is_connected(peer) && !is_spent(peer);
 
         // An ordinary node keeps no connection to the validators, so the request dials them.
         let may_dial = !self.hubs().connected().is_empty();
         let validators = self.validators().map(|(_, peer)| peer);
-        let mut found: Vec<PeerId> = validators
-            .filter(|peer| is_able(peer) || (may_dial && !is_spent(peer)))
+        let mut sources: Vec<PeerId> = validators
+            .filter(|peer| is_usable(peer) || (may_dial && !is_spent(peer)))
             .collect();
 
-        let missing = SNAPSHOT_PEERS_MIN.saturating_sub(found.len());
-        // A public relay limits the bytes of a circuit.
+        let missing = SNAPSHOT_PEERS_MIN.saturating_sub(sources.len());
+        // Skip relayed connections on a public network, because a relay limits the bytes per
+        // circuit.
         let others = self
             .connected()
             .filter(|info| self.control.is_membership_closed() || !info.is_relayed());
         let others = others.map(|info| info.peer);
         let others: Vec<PeerId> = others
-            .filter(|peer| is_able(peer) && !found.contains(peer))
+            .filter(|peer| is_usable(peer) && !sources.contains(peer))
             .take(missing)
             .collect();
-        found.extend(others);
-        found
+        sources.extend(others);
+        sources
     }
 
     /// Returns a connected peer, rotating with `attempt`. Validators are preferred because they
@@ -131,11 +132,11 @@ impl Peers {
     ///
     /// An ordinary node asks its hubs instead, or its other peers while it is searching. Each hub
     /// starts at a different validator, and continues with other hubs and its other peers. After a
-    /// chain restart, only those may know of it.
+    /// chain restart, these other peers may be the only ones that know of it.
     ///
-    /// In a private mesh, the other peers follow them in the rotation. The validators that this
-    /// node knows may have been replaced since, and may be as far behind as this node. The guests
-    /// that dialled it share one turn.
+    /// In a private mesh, the other peers come after the validators in the rotation. The validators
+    /// that this node knows may have been replaced, and may be as far behind as this node. All
+    /// inbound guests together get one turn per round.
     pub(crate) fn to_ask(&self, attempt: usize) -> Option<(NodeId, PeerId)> {
         let hubs = self.hubs().connected();
         if self.hubs().is_searching()
@@ -233,8 +234,8 @@ impl Peers {
     }
 }
 
-/// Each round goes through all of `few` and one of `many`, so that a hub's 400 nodes do not dilute
-/// the rotation.
+/// Returns the item for `attempt` in a round-robin over all of `few` and one of `many` per round.
+/// This keeps a hub's 400 inbound nodes from diluting the rotation.
 fn in_turn<T: Copy>(few: &[T], many: &[T], attempt: usize) -> Option<T> {
     let places = few.len().saturating_add(usize::from(!many.is_empty()));
     let round = attempt.checked_div(places)?;

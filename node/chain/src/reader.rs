@@ -136,9 +136,9 @@ impl LedgerReader {
             .saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the age of the last block, by its own time or by its arrival, whichever is greater.
-    /// Either alone can be misled: by a wrong system time, or by a hub that serves old blocks
-    /// slowly.
+    /// Returns the age of the last block, by its timestamp or by its arrival, whichever is greater.
+    /// The first alone is wrong if the system time is wrong, and the second if a hub serves old
+    /// blocks slowly.
     pub(crate) fn block_age_ms(&self) -> u64 {
         let block_time = self.tip().time;
         TimeMs(clock::wall_ms())

@@ -179,7 +179,8 @@ fn open_voter(stopped: &Stopped) -> Result<Voter, RecoveryError> {
         .map(|seat| seat.node);
     let me = own.ok_or(RecoveryError::NoValidator { epoch: epoch.0 })?;
 
-    // Its forgotten votes may have made a block final, together with those of other validators.
+    // Refuse a validator that has lost its sign log. Its forgotten votes may have made a block
+    // final, together with those of other validators.
     if store.fence()?.is_some() && !store.has_signed()? && seats.len() > 1 {
         return Err(RecoveryError::NoSignLog);
     }
@@ -222,10 +223,10 @@ pub fn order(
     if let Some(node) = keep.iter().find(|node| old.get(**node).is_none()) {
         return Err(RecoveryError::NoSeat(*node));
     }
-    let stated = |node: NodeId| statements.iter().any(|one| one.statement.node == node);
+    let has_statement = |node: NodeId| statements.iter().any(|one| one.statement.node == node);
     let stays = |node: NodeId| {
         if keep.is_empty() {
-            stated(node)
+            has_statement(node)
         } else {
             keep.contains(&node)
         }

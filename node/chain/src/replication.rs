@@ -46,7 +46,7 @@ struct Inner {
     evidence: EvidenceStore,
     control: Control,
     metrics: Metrics,
-    /// Orders the updates of the roster and of the kept members.
+    /// Serialises the updates of the roster and of the kept members.
     roster_update: Mutex<()>,
 }
 
@@ -200,7 +200,8 @@ impl Replication {
         }
         members.retain(|member| !reader.refuses(member));
 
-        // The state may be some blocks ahead, and no longer list a refused member.
+        // Omit every node that is not a kept member, instead of only the refused ones. The state
+        // may be some blocks ahead of the roster, and no longer list a refused member.
         let nodes = roster.nodes.values().map(|node| node.record.id);
         let omitted = nodes.filter(|node| members.iter().all(|kept| kept.node != *node));
         let changes = TopologyChanges {
@@ -226,8 +227,8 @@ impl Replication {
         }
     }
 
-    /// Every validator announces a block, so that no single one can delay it. For an empty block of
-    /// a private mesh, the proposer is enough.
+    /// Returns whether this validator should gossip `block`. Normally all validators do, so that no
+    /// single one can delay it. An empty block of a private mesh is announced only by its proposer.
     fn is_announcer(&self, block: &Block) -> bool {
         let control = &self.0.control;
         if !control.is_membership_closed() || !block.transactions.is_empty() {

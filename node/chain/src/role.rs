@@ -23,7 +23,8 @@ pub(crate) struct ValidatorSide {
 }
 
 impl ValidatorSide {
-    /// Locks the core for a report, which must not wait for a stalled disk.
+    /// Locks the core for a status report. Returns `None` instead of waiting if the disk is stalled
+    /// and the lock is held.
     pub(crate) fn core_unless_stalled(&self) -> Option<std::sync::MutexGuard<'_, Core>> {
         if is_disk_stalled() {
             return self.shared.try_core();
@@ -35,7 +36,8 @@ impl ValidatorSide {
     pub(crate) fn awaited_votes(&self) -> Option<(Header, Vec<NodeId>)> {
         let core = self.core_unless_stalled()?;
         let (header, missing) = core.tracker.awaited_votes()?;
-        // No validator votes before the agreement, so name only those that keep it waiting.
+        // Validators vote only after the agreement. While it is incomplete, name only the
+        // validators that are absent from it.
         match core.absent_validators() {
             Some((_, absent)) => Some((header, absent)),
             None => Some((header, missing)),

@@ -359,8 +359,8 @@ impl LedgerService {
             });
         }
 
-        let (sponsoring, asked) = SponsorQueue::new();
-        let sponsor = SponsorService::new(asked, handle.clone(), key);
+        let (sponsoring, sponsor_requests) = SponsorQueue::new();
+        let sponsor = SponsorService::new(sponsor_requests, handle.clone(), key);
         spawn_restarted("sponsor", sponsor, |sponsor| Box::pin(sponsor.run()));
         spawn_critical(
             "transactions",

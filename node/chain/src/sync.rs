@@ -42,7 +42,7 @@ use crate::validator::driver::votes_answer;
 /// Maximum number of read-heavy requests served concurrently. Further requests are queued, up to a
 /// few per peer.
 const READ_AT_ONCE: u32 = 4;
-/// The same for one address prefix.
+/// Maximum number of read-heavy requests served concurrently for one address prefix.
 const PREFIX_READ_AT_ONCE: u32 = 2;
 
 /// Handles requests on the sync lane.
@@ -81,7 +81,7 @@ impl SyncServer {
 
     /// Serves requests until the network shuts down.
     pub(crate) async fn run(self: &Arc<Self>, inbox: &mut Inbox) {
-        let places = Arc::new(FairQueue::new(READ_AT_ONCE, PREFIX_READ_AT_ONCE));
+        let read_slots = Arc::new(FairQueue::new(READ_AT_ONCE, PREFIX_READ_AT_ONCE));
         while let Some(mut inbound) = inbox.recv().await {
             let Some(request) = decode::<SyncRequest>(&mut inbound) else {
                 continue;
@@ -92,30 +92,30 @@ impl SyncServer {
 
             let request = self.polls.classify(&inbound.peer, request);
             match inbound.admit(&rule_of(&request).quota) {
-                Ok(pass) => self.begin(
+                Ok(pass) => self.dispatch(
                     request,
                     PendingRequest {
                         peer: inbound.peer,
                         reply,
                         pass,
                     },
-                    &places,
+                    &read_slots,
                 ),
                 Err(over) => reply.refuse(&over.to_string()),
             }
         }
     }
 
-    fn begin(
+    fn dispatch(
         self: &Arc<Self>,
         request: SyncRequest,
-        asked: PendingRequest,
-        places: &Arc<FairQueue>,
+        pending: PendingRequest,
+        read_slots: &Arc<FairQueue>,
     ) {
         let server = Arc::clone(self);
-        let places = Arc::clone(places);
+        let read_slots = Arc::clone(read_slots);
         match request {
-            SyncRequest::GetTip => self.answer(&request, asked),
+            SyncRequest::GetTip => self.answer(&request, pending),
             SyncRequest::NextBlocks { after } => {
                 let reader = Arc::clone(self);
                 let read = move |from, to| {
@@ -125,21 +125,21 @@ impl SyncServer {
                         .ok()
                 };
                 supervise::spawn("sync-poll", async move {
-                    server.polls.serve(after, asked, read).await
+                    server.polls.serve(after, pending, read).await
                 });
             }
             // Validators do not queue. Even a short disk read must not run on the threads that
             // handle votes.
-            SyncRequest::GetVotes { .. } if self.ledger.control().is_validator(&asked.peer) => {
-                supervise::spawn_blocking("sync-answer", move || server.answer(&request, asked));
+            SyncRequest::GetVotes { .. } if self.ledger.control().is_validator(&pending.peer) => {
+                supervise::spawn_blocking("sync-answer", move || server.answer(&request, pending));
             }
             _ => {
                 supervise::spawn("sync-request", async move {
-                    let prefix = server.ledger.control().prefix_of(&asked.peer);
-                    let place = places.acquire(asked.peer, prefix, 1).await;
+                    let prefix = server.ledger.control().prefix_of(&pending.peer);
+                    let slot = read_slots.acquire(pending.peer, prefix, 1).await;
                     let answer = move || {
-                        server.answer(&request, asked);
-                        drop(place);
+                        server.answer(&request, pending);
+                        drop(slot);
                     };
                     supervise::spawn_blocking("sync-answer", answer);
                 });
@@ -147,34 +147,38 @@ impl SyncServer {
         }
     }
 
-    fn answer(&self, request: &SyncRequest, asked: PendingRequest) {
+    fn answer(&self, request: &SyncRequest, pending: PendingRequest) {
         match *request {
             SyncRequest::GetTip => {
                 let tip = self.ledger.reader().tip();
-                asked.answer::<GetTip>(&(tip.height, tip.block));
+                pending.answer::<GetTip>(&(tip.height, tip.block));
             }
-            SyncRequest::GetBlocks { from, to } => send::<GetBlocks>(asked, self.blocks(from, to)),
-            SyncRequest::GetVotes { height } => send::<GetVotes>(asked, self.votes(height)),
+            SyncRequest::GetBlocks { from, to } => {
+                send::<GetBlocks>(pending, self.blocks(from, to))
+            }
+            SyncRequest::GetVotes { height } => send::<GetVotes>(pending, self.votes(height)),
             SyncRequest::GetCandidate { height, block } => {
-                send::<GetCandidate>(asked, self.candidate(height, block))
+                send::<GetCandidate>(pending, self.candidate(height, block))
             }
             SyncRequest::GetSetChanges { epoch, round } => send::<GetSetChanges>(
-                asked,
+                pending,
                 self.ledger.reader().validator_set_proof((epoch, round)),
             ),
-            SyncRequest::GetBranch => send::<GetBranch>(asked, self.ledger.trust().branch_status()),
+            SyncRequest::GetBranch => {
+                send::<GetBranch>(pending, self.ledger.trust().branch_status())
+            }
             SyncRequest::GetManifest => match self.place() {
-                Ok(place) => self.snapshots.manifest(place, asked),
-                Err(error) => send::<GetManifest>(asked, Err(error)),
+                Ok(place) => self.snapshots.manifest(place, pending),
+                Err(error) => send::<GetManifest>(pending, Err(error)),
             },
             SyncRequest::GetManifestFrom { height, offset } => {
                 let part = self.snapshots.manifest_from(height, offset as usize);
-                asked.answer::<GetManifestFrom>(&part);
+                pending.answer::<GetManifestFrom>(&part);
             }
             SyncRequest::GetChunk { height, index } => {
-                self.snapshots.chunk(height, index as usize, asked)
+                self.snapshots.chunk(height, index as usize, pending)
             }
-            // `begin` passes polls to their own server.
+            // `dispatch` passes polls to the `PollServer`, so they never get here.
             SyncRequest::NextBlocks { .. } => {}
         }
     }
@@ -231,7 +235,8 @@ impl SyncServer {
         let is_final = (Height(1)..=self.ledger.reader().tip().height.min(to)).contains(&from);
         let mut last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
 
-        // An outdated node must be able to decode the block that activates an upgrade, or it never
+        // End the response before the first block of a new protocol version. An outdated node must
+        // be able to decode the response with the block that activates the upgrade, or it never
         // learns why it stops.
         let protocol = self
             .ledger
@@ -263,12 +268,12 @@ impl SyncServer {
 }
 
 /// Sends what was read from the store, or refuses the request.
-fn send<R: Request<SyncRequest>>(asked: PendingRequest, read: Result<R::Answer, impl Display>) {
+fn send<R: Request<SyncRequest>>(pending: PendingRequest, read: Result<R::Answer, impl Display>) {
     match read {
-        Ok(answer) => asked.answer::<R>(&answer),
+        Ok(answer) => pending.answer::<R>(&answer),
         Err(error) => {
             tracing::warn!(%error, request = R::NAME, "cannot answer a sync request");
-            asked.reply.refuse("storage error on the serving node");
+            pending.reply.refuse("storage error on the serving node");
         }
     }
 }

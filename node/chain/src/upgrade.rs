@@ -51,18 +51,18 @@ fn due_signal(ledger: &LedgerHandle) -> Option<SignalVersion> {
 /// A member of a private mesh needs no pending upgrade: it signals whenever its newest version has
 /// changed.
 pub(crate) async fn watch(ledger: &LedgerHandle) {
-    let mut warned = None;
+    let mut last_warning = None;
     let mut tries = 0_u32;
     loop {
         shared_tick::sleep(CHECK_INTERVAL).await;
 
         let warning = ledger.reader().upgrade_warning();
         if let Some(sentence) = &warning
-            && warning != warned
+            && warning != last_warning
         {
             tracing::warn!("{sentence}");
         }
-        warned = warning;
+        last_warning = warning;
 
         let Some(signal) = due_signal(ledger) else {
             tries = 0;

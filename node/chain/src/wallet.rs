@@ -204,7 +204,7 @@ impl NodeWallet {
     }
 
     /// Like [`Self::execute`], but submits a transaction only if `may_submit` returns `true` for
-    /// its id. A caller that cannot persist the id can so withhold the transaction.
+    /// its id. This lets a caller withhold a transaction whose id it cannot persist.
     ///
     /// # Errors
     /// As for [`Self::execute`], or [`WalletError::Withheld`].
@@ -288,7 +288,7 @@ impl NodeWallet {
             let pause = match self.0.transactions.submit(signed.clone()) {
                 Ok(id) => {
                     *live = Some(id);
-                    if let Some(executed) = self.follow(&signed, signed_at).await? {
+                    if let Some(executed) = self.wait_for_outcome(&signed, signed_at).await? {
                         return Ok(executed);
                     }
                     let _span = transaction_span(id).entered();
@@ -316,7 +316,7 @@ impl NodeWallet {
     }
 
     /// Waits until a submitted transaction is final. Returns `None` once it can no longer execute.
-    async fn follow(
+    async fn wait_for_outcome(
         &self,
         signed: &SignedTransaction,
         signed_at: Height,
@@ -393,8 +393,9 @@ impl NodeWallet {
         Ok(gap.map(|nonce| NonceReservation::new(self.clone(), nonce)))
     }
 
-    /// Returns `None` while the last block is stored but not yet published, because it may come
-    /// from a snapshot.
+    /// Returns the account's state at the last final block. Returns `None` while that block is
+    /// stored but not yet published, because `complete_above` would be out of date after a
+    /// snapshot.
     fn view(&self) -> Result<Option<AccountView>, StateError> {
         let (next_nonce, height, time) = self.final_state()?;
         let is_published = self.0.reader.tip().height >= height;

@@ -35,9 +35,9 @@ const BATCH_MAX: usize = 10_000;
 const UPLOADS_MAX: usize = 3;
 /// A blob up to this size is sent from memory, which takes fewer system calls than a stream.
 const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
-/// Blobs up to this size share requests.
+/// Blobs up to this size are uploaded in batches.
 const BATCHED_BLOB_BYTES_MAX: u64 = 64 << 10;
-/// Maximum size of the blobs in one request. In JSON, a byte can grow to six.
+/// Maximum total size of the blobs in one batch. JSON encoding can expand each byte to six.
 const BATCH_BYTES_MAX: u64 = BATCH_BODY_BYTES_MAX as u64 / 8;
 
 impl ApiClient {
@@ -223,7 +223,7 @@ impl ApiClient {
         let mut result =
             self.put_missing(files, read_file, |blob, path| self.upload_file(blob, path));
 
-        // The node knows only hashes, so its refusal cannot name a file.
+        // The node knows only hashes, so add the file name to its error message.
         if let Err(ClientError::Refused(problem)) = &mut result
             && problem.status == StatusCode::CONFLICT.as_u16()
             && let Some((blob, path)) = files.iter().max_by_key(|(blob, _)| blob.size)
@@ -282,8 +282,8 @@ impl ApiClient {
         let batches = batches.collect::<Result<Vec<_>, _>>()?;
 
         if batches.len() > 1 {
-            // The node has seen each batch alone. Room for a blob of their total size proves that
-            // they fit together.
+            // The node has checked its free space for each batch separately. Asking about a dummy
+            // blob of the total size checks that they all fit together.
             let size = batches
                 .iter()
                 .flatten()
@@ -316,7 +316,8 @@ impl ApiClient {
         Ok(())
     }
 
-    /// Returns the `blobs` that the node lacks. It keeps the others like new uploads.
+    /// Returns the `blobs` that the node lacks. The node protects the others from eviction as if
+    /// they had just been uploaded.
     ///
     /// # Errors
     /// Fails if the node is unreachable, or has no room for the missing ones.

@@ -92,13 +92,13 @@ impl ApiClient {
         let url = self.url(request.method, &request.target);
         match request.method {
             // The owner token is looked up only if the node asks for it.
-            Method::Get => self.retried(self.known_token(), &|token| {
+            Method::Get => self.send_with_auth_retry(self.known_token(), &|token| {
                 let get = authorized(self.agent.get(&url), token);
                 get.config().timeout_global(timeout).build().call()
             }),
-            // It is looked up first, because a node does not read the body of an unauthorised
-            // request.
-            Method::Post => self.retried(self.token_if_available()?, &|token| {
+            // For a POST, look the token up first, because a node does not read the body of an
+            // unauthorised request.
+            Method::Post => self.send_with_auth_retry(self.token_if_available()?, &|token| {
                 let post =
                     authorized(self.agent.post(&url), token).content_type("application/json");
                 post.config()
@@ -121,13 +121,13 @@ impl ApiClient {
     pub(crate) fn token_if_available(&self) -> Result<Option<String>, ClientError> {
         match self.token() {
             Err(error @ ClientError::Unreachable { .. }) => Err(error),
-            found => Ok(found.ok()),
+            result => Ok(result.ok()),
         }
     }
 
     /// Sends a request. After status 401, looks up the owner token, which a restart may have
     /// changed, and sends the request again if the token is new.
-    fn retried(
+    fn send_with_auth_retry(
         &self,
         token: Option<String>,
         send: &dyn Fn(Option<&str>) -> Answer,
@@ -139,11 +139,11 @@ impl ApiClient {
         if !is_unauthorized || matches!(self.credentials, Credentials::Fixed(_)) {
             return Ok(answer);
         }
-        let found = self.find_owner_token()?;
-        Ok(if token.as_ref() == Some(&found) {
+        let owner_token = self.find_owner_token()?;
+        Ok(if token.as_ref() == Some(&owner_token) {
             answer
         } else {
-            send(Some(&found))
+            send(Some(&owner_token))
         })
     }
 
@@ -205,7 +205,8 @@ fn authorized<B>(request: RequestBuilder<B>, token: Option<&str>) -> RequestBuil
 /// Explains why the owner token at `path` cannot be read.
 fn unreadable(path: &Path, error: &io::Error) -> ClientError {
     let is_lost = match error.kind() {
-        // Through a tunnel, the directory is missing too.
+        // If the directory is missing too, the node is probably remote and reached through a
+        // tunnel.
         io::ErrorKind::NotFound => path.parent().is_some_and(Path::is_dir),
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => true,
         _ => false,

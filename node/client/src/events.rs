@@ -314,7 +314,7 @@ fn start_once(
     let deadline_us = event.deadline.0;
     let signed = wallet.event(event, order.session)?;
 
-    let goes = matches!(
+    let force = matches!(
         order.when,
         When::In {
             if_near: IfTooSoon::Go,
@@ -324,7 +324,7 @@ fn start_once(
         .confidence_ppm
         .is_some_and(|ppm| ppm < DEFAULT_CONFIDENCE_PPM);
 
-    let start = routes::START_EVENT.query(&StartParams { force: goes });
+    let start = routes::START_EVENT.query(&StartParams { force });
     let accepted = wallet.client().call(start.with(&signed))?;
     Ok(Started {
         id: accepted.id,
@@ -476,17 +476,18 @@ pub fn run(
 /// If an agent's work was released twice, keeps the earlier release. Skips unreachable nodes.
 /// Returns `None` if no node has the test harness enabled.
 pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>, EventsError> {
-    let mut found = None;
+    let mut releases_by_agent = None;
     let releases = routes::HARNESS_RELEASES.query(&ReleaseParams { event: id });
 
     for answer in in_parallel(nodes, |node| node.call(releases.clone())) {
         match answer {
             Ok(rows) => {
-                let slots: &mut BTreeMap<AgentId, ReleaseRow> = found.get_or_insert_default();
+                let slots: &mut BTreeMap<AgentId, ReleaseRow> =
+                    releases_by_agent.get_or_insert_default();
                 for row in rows {
                     if slots
                         .get(&row.agent)
-                        .is_none_or(|known| row.error_us < known.error_us)
+                        .is_none_or(|earlier| row.error_us < earlier.error_us)
                     {
                         slots.insert(row.agent, row);
                     }
@@ -498,7 +499,7 @@ pub fn truth(nodes: &[ApiClient], id: EventId) -> Result<Option<Vec<ReleaseRow>>
         }
     }
 
-    Ok(found.map(|slots| slots.into_values().collect()))
+    Ok(releases_by_agent.map(|slots| slots.into_values().collect()))
 }
 
 #[cfg(test)]

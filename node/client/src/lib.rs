@@ -127,8 +127,8 @@ pub fn bypass_proxy_if_local(
 
 type Answer = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
 
-/// Returns a remark for an error message if the node runs another version than this program, and
-/// otherwise nothing.
+/// Returns a note to append to an error message if the node's version differs from this program's.
+/// Returns an empty string otherwise.
 fn version_note(answer: &Answer) -> String {
     let server = answer
         .as_ref()
@@ -275,7 +275,8 @@ impl ApiClient {
         self.exchange(&endpoint.into_request()?, Some(timeout))
     }
 
-    /// Like [`Self::call`], for a request whose duration the node limits or a blob's size decides.
+    /// Like [`Self::call`], but without a timeout. Use it if the node enforces its own limit, or if
+    /// the duration depends on a blob's size.
     pub fn call_without_timeout<Q: Default, A: DeserializeOwned>(
         &self,
         endpoint: Endpoint<(), Q, (), A>,
@@ -395,8 +396,7 @@ impl ApiClient {
         }
 
         match serde_json::from_slice::<Problem>(&bytes) {
-            // An older node answers in these ways to a field, a path or a method that it does not
-            // know.
+            // An older node returns these statuses for an unknown field, path or method.
             Ok(problem) if matches!(problem.status, 400 | 404 | 405) => {
                 Err(ClientError::Refused(Problem {
                     detail: format!("{}{note}", problem.detail),

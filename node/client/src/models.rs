@@ -17,7 +17,7 @@ use super::{ApiClient, BODY_BYTES_MAX, ClientError, clock};
 /// A model's complete answer.
 #[derive(Clone, Debug)]
 pub struct ChatAnswer {
-    /// Without the model's thoughts.
+    /// The answer, without the model's reasoning.
     pub text: String,
     pub tool_calls: Vec<ToolCall>,
     /// Whether the token limit ended the answer.
@@ -160,8 +160,8 @@ fn unexpected(url: &str, reason: &str) -> ClientError {
     }
 }
 
-/// Converts an error in OpenAI's format. That of a model server has no failure code, so its status
-/// decides.
+/// Converts an error response in OpenAI's format. Errors from a model server have no failure code,
+/// so one is derived from the HTTP status.
 fn refusal(status: u16, body: &Value) -> ClientError {
     let error = &body["error"];
     let by_status = match status {

@@ -1,6 +1,6 @@
-//! Keeps tokens and secrets from another user of this machine who listens on the node's port, as
-//! anyone can while the node is stopped. TCP has no peer credentials, so the client looks up the
-//! server's socket in the kernel's table.
+//! Prevents tokens and secrets from being sent to another local user, who could listen on the
+//! node's port while the node is stopped. TCP has no peer credentials, so the client looks up the
+//! server's socket in the kernel's socket table.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -18,20 +18,20 @@ use crate::{ApiClient, ClientError};
 /// Root can read every token anyway, and forwards the ports of containers.
 const ROOT_UID: u32 = 0;
 
-/// The user who runs the node, once that is known. It checks each new connection before anything is
-/// sent.
+/// The uid of the user who runs the node, once known. As a ureq connector, it checks each new
+/// connection before anything is sent.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServerUser(Arc<Mutex<Option<u32>>>);
 
 impl ApiClient {
-    /// Returns the user who serves this client's address, unless it is remote or the system does
-    /// not tell.
+    /// Returns the uid of the user who listens on this client's address. Returns `None` if the
+    /// address is remote or the operating system does not report it.
     pub fn server_uid(&self) -> Result<Option<u32>, ClientError> {
         let uids = self
             .addresses()
             .and_then(|addresses| serving_uids(&addresses));
         Ok(uids
-            .map_err(|error| self.unchecked(&error))?
+            .map_err(|error| self.check_failure(&error))?
             .first()
             .copied())
     }
@@ -44,7 +44,7 @@ impl ApiClient {
     pub fn require_server_uid(&self, uid: u32) -> Result<(), ClientError> {
         self.addresses()
             .and_then(|addresses| check(&addresses, uid))
-            .map_err(|error| self.unchecked(&error))?;
+            .map_err(|error| self.check_failure(&error))?;
         *self.server_user.0.lock() = Some(uid);
         Ok(())
     }
@@ -91,7 +91,7 @@ impl ApiClient {
             .collect())
     }
 
-    fn unchecked(&self, error: &io::Error) -> ClientError {
+    fn check_failure(&self, error: &io::Error) -> ClientError {
         ClientError::Unreachable {
             url: self.base.clone(),
             reason: error.to_string(),
@@ -132,7 +132,7 @@ fn check(addresses: &[SocketAddr], uid: u32) -> io::Result<()> {
     let trusted = [uid, ROOT_UID, own_uid()];
     let stranger = serving_uids(addresses)?
         .into_iter()
-        .find(|found| !trusted.contains(found));
+        .find(|server_uid| !trusted.contains(server_uid));
     if let Some(found) = stranger {
         return Err(io::Error::other(format!(
             "user {found} listens on the port, but the node belongs to user {uid}"

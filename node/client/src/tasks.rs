@@ -99,7 +99,7 @@ impl ApiClient {
     /// returns the first one.
     pub fn submit_task(&self, spec: &TaskSpec) -> Result<TaskStatus, ClientError> {
         self.record_via(spec)?;
-        self.vetted(spec.id, self.call(routes::SUBMIT_TASK.with(spec))?)
+        self.sanitise_status(spec.id, self.call(routes::SUBMIT_TASK.with(spec))?)
     }
 
     /// Lists the tasks, newest first.
@@ -121,7 +121,7 @@ impl ApiClient {
             let tasks = page
                 .tasks
                 .into_iter()
-                .map(|task| self.vetted("", task))
+                .map(|task| self.sanitise_status("", task))
                 .collect::<Result<_, _>>()?;
             Ok(TaskPage { tasks, ..page })
         })
@@ -134,7 +134,7 @@ impl ApiClient {
 
     /// Returns the status of the only task whose id starts with the hexadecimal digits in `prefix`.
     pub fn find_task(&self, prefix: &str) -> Result<TaskStatus, ClientError> {
-        self.vetted(prefix, self.call(routes::TASK.at(prefix))?)
+        self.sanitise_status(prefix, self.call(routes::TASK.at(prefix))?)
     }
 
     /// Returns the status of a task once its version exceeds `after`, or after [`POLL`].
@@ -143,7 +143,7 @@ impl ApiClient {
             after: Some(after),
             wait_ms: POLL.as_millis() as u64,
         };
-        self.vetted(id, self.call(routes::TASK.at(id).query(&query))?)
+        self.sanitise_status(id, self.call(routes::TASK.at(id).query(&query))?)
     }
 
     /// Waits until a task has ended and is paid, so that its bill is final. A failed task is not an
@@ -293,7 +293,7 @@ impl ApiClient {
 
     /// Cancels a task. It keeps the results that it has, and this waits until they are paid.
     pub fn cancel_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
-        self.vetted(id, self.call(routes::CANCEL_TASK.at(id))?)
+        self.sanitise_status(id, self.call(routes::CANCEL_TASK.at(id))?)
     }
 
     /// Cancels many tasks, and returns once that is on the node's disk. It does not wait for
@@ -304,7 +304,7 @@ impl ApiClient {
 
     /// Runs the unfinished parts of a failed or cancelled task.
     pub fn retry_task(&self, id: &Hash, request: &RetryRequest) -> Result<TaskStatus, ClientError> {
-        self.vetted(id, self.call(routes::RETRY_TASK.at(id).with(request))?)
+        self.sanitise_status(id, self.call(routes::RETRY_TASK.at(id).with(request))?)
     }
 
     /// Proves a task's false receipts to the validators. This discloses the input of the affected

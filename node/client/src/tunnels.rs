@@ -95,8 +95,8 @@ impl ApiClient {
     }
 }
 
-/// Returns the head of a response, in lower case. It has no buffer, because the tunnel's first
-/// frame may follow at once.
+/// Reads the head of a response, and returns it in lower case. Reads one byte at a time, so that it
+/// does not consume the tunnel's first frame.
 fn read_head(stream: &mut TcpStream) -> io::Result<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {

@@ -1,10 +1,10 @@
 //! Tasks that another member keeps (`mesh30k run --via`). The user's own node forwards the requests
 //! over the mesh.
 //!
-//! A task's status names the directories to which a client writes, and the variables that it sends
-//! for a retry. The other member must not choose those. So the client records them before it
-//! submits a task, and replaces the member's values in every status. The records also tell which
-//! member has a task, without asking any.
+//! A task's status names the directories to which the client writes, and the variables that it
+//! sends for a retry. The other member must not control these, so the client records them before
+//! submitting and overrides the member's values in every status. The records also identify which
+//! member has a task, without a network request.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -22,7 +22,8 @@ use serde::{Deserialize, Serialize};
 use crate::blobs::file_error;
 use crate::{ApiClient, ClientError};
 
-/// A younger record is never deleted, because its task may still be on its way to the member.
+/// Minimum age of a record before it may be deleted. A newer task may not have reached the member
+/// yet.
 const KEEP_MS: u64 = 24 * 3_600_000;
 /// A node keeps fewer tasks than this for one token.
 pub const TASKS_MAX: usize = 100_000;
@@ -31,14 +32,14 @@ pub const TASKS_MAX: usize = 100_000;
 #[derive(Clone, Debug)]
 pub struct Via {
     pub member: NodeId,
-    /// Has one record for each task, named by its id.
+    /// The directory of records, with one file per task, named by its id.
     pub dir: PathBuf,
 }
 
 /// The fields of a status that decide what a client reads and writes on its own machine.
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
-    /// By the clock of the user's own node. It tells which local files are newer than the task.
+    /// The submission time on the user's own node, used to find local files newer than the task.
     created: Option<TimeMs>,
     output_dir: Option<String>,
     work_dir: Option<String>,
@@ -65,7 +66,7 @@ impl Via {
         self.dir.join(id.to_string())
     }
 
-    /// A task without a record has no directories and no secrets.
+    /// Reads a task's record. A missing record gives the default: no directories and no secrets.
     fn read(&self, id: Hash) -> Result<Record, ClientError> {
         let path = self.path(id);
         let Some(json) = if_present(fs::read(&path)).map_err(file_error(&path))? else {
@@ -122,10 +123,10 @@ impl ApiClient {
 
     /// Deletes the records of the tasks that the member has forgotten.
     fn prune_records(&self, via: &Via, now: TimeMs) -> Result<(), ClientError> {
-        let kept = self.list_tasks(&TaskFilter::default(), TASKS_MAX)?.tasks;
-        let kept: BTreeSet<Hash> = kept.iter().map(|task| task.id).collect();
+        let member_tasks = self.list_tasks(&TaskFilter::default(), TASKS_MAX)?.tasks;
+        let member_tasks: BTreeSet<Hash> = member_tasks.iter().map(|task| task.id).collect();
         for id in via.recorded("")? {
-            if !kept.contains(&id)
+            if !member_tasks.contains(&id)
                 && via
                     .read(id)?
                     .created
@@ -137,9 +138,10 @@ impl ApiClient {
         Ok(())
     }
 
-    /// Makes the status of the task `prefix` safe to act on. Every status that this client returns
+    /// Checks that a status from another member is for the task `prefix`, and replaces its
+    /// untrusted fields with the locally recorded ones. Every status that this client returns
     /// passes through here.
-    pub(crate) fn vetted(
+    pub(crate) fn sanitise_status(
         &self,
         prefix: impl Display,
         status: TaskStatus,
@@ -161,7 +163,7 @@ impl ApiClient {
             outputs,
             secret_names,
         } = via.read(status.id)?;
-        // Without a record, nothing says how to read the archives but the member.
+        // Without a record, the member is the only source for the output format.
         let outputs = if created.is_some() {
             outputs
         } else {
@@ -225,7 +227,7 @@ mod tests {
             ..TaskStatus::without_parts(id, TaskState::Done, TimeMs(9), AccountId([0; 20]))
         };
         for (id, expected) in [(recorded, Some("/results")), (invented, None)] {
-            let status = client.vetted(id, forged(id)).unwrap();
+            let status = client.sanitise_status(id, forged(id)).unwrap();
             assert_eq!(
                 (
                     status.output_dir.as_deref(),
@@ -236,9 +238,12 @@ mod tests {
             );
         }
         assert_eq!(
-            client.vetted("01", forged(recorded)).unwrap().created,
+            client
+                .sanitise_status("01", forged(recorded))
+                .unwrap()
+                .created,
             TimeMs(5)
         );
-        assert!(client.vetted(invented, forged(recorded)).is_err());
+        assert!(client.sanitise_status(invented, forged(recorded)).is_err());
     }
 }

@@ -44,13 +44,14 @@ const MANDATE_VALIDITY_MS: u64 = 7 * 24 * 3_600 * 1_000;
 /// Maximum clock skew correction. It limits how far a node with a false clock can extend a
 /// signature's validity.
 const BEHIND_MS_MAX: u64 = 24 * 3_600 * 1_000;
-/// A smaller lead over the node's clock may be the delay of its answer.
+/// Minimum lead over the node's clock that is corrected. A smaller one may just be response
+/// latency.
 const AHEAD_MS_MIN: u64 = 10_000;
 /// Default fee limit of a transaction.
 pub const FEE_LIMIT_DEFAULT: Uftns = Uftns::ftns(1);
 
-/// Returns the nonce for `op`. A freeze skips to the time, so that it outranks every earlier
-/// command for its scope, even one that the node has not seen.
+/// Returns the nonce for `op`. A freeze uses at least the current time in milliseconds, so that it
+/// supersedes every earlier command for its scope, even one that the node has not seen.
 pub(crate) fn nonce_for(op: &Operation, pending_nonce: u64, now: TimeMs) -> u64 {
     match op {
         Operation::Freeze(_) => pending_nonce.max(now.0),

@@ -36,12 +36,12 @@ pub fn start(ledger: &LedgerReader, log: &EventLog, stop: &CancellationToken) {
 }
 
 async fn follow(ledger: &LedgerReader, log: &EventLog) {
-    let mut known: Option<Participants> = None;
+    let mut previous: Option<Participants> = None;
     loop {
         match ledger.read(Participants::read) {
             Ok(new) => {
-                new.log_changes(known.as_ref().unwrap_or(&new), log);
-                known = Some(new);
+                new.log_changes(previous.as_ref().unwrap_or(&new), log);
+                previous = Some(new);
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot read the members and validators from the ledger")

@@ -24,7 +24,7 @@ pub struct SafetyState {
 /// Everything that decides whether a freeze or thaw is valid.
 pub struct CommandRules {
     pub operators: Operators,
-    /// The bars that voted thaws have left.
+    /// The periods in which voted thaws forbid new freezes.
     pub bars: Vec<FreezeBar>,
     /// The lowest nonce of the next command, for each scope that has had one.
     pub next_nonces: BTreeMap<Scope, u64>,
@@ -84,10 +84,11 @@ pub trait MeshLedger: Send + Sync + 'static {
     /// Returns the operators, who may freeze and thaw.
     fn operators(&self) -> Result<Operators, StateError>;
 
-    /// Blocks on disk I/O.
+    /// Reads the freezes, the safety policy and the command rules. Blocks on disk I/O.
     fn safety_state(&self) -> Result<SafetyState, StateError>;
 
-    /// Keeps the commands that wait for a block across a restart. Blocks on disk I/O.
+    /// Saves the commands that are not in a block yet, so that they survive a restart. Blocks on
+    /// disk I/O.
     fn save_commands(&self, commands: &[SignedTransaction]) -> Result<(), StateError>;
 
     /// Returns the commands that were saved last.

@@ -113,7 +113,7 @@ async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
         let socket = target.connect().await?;
         let peer = greet(&control, &mut events, socket, started.elapsed()).await?;
 
-        if target.peer.is_some_and(|meant| meant != peer) {
+        if target.peer.is_some_and(|expected| expected != peer) {
             return Err(ProbeFailure::OtherKey);
         }
         if let Some((_, incompatible)) = control.incompatible().pop() {
@@ -186,14 +186,14 @@ impl Target {
             .ok()
             .and_then(Result::ok);
 
-        let is_meant = |socket: &SocketAddr| {
+        let has_wanted_family = |socket: &SocketAddr| {
             self.is_ipv6
                 .is_none_or(|is_ipv6| is_ipv6 == socket.is_ipv6())
         };
         let sockets = resolved
             .into_iter()
             .flatten()
-            .filter(is_meant)
+            .filter(has_wanted_family)
             .take(SOCKETS_MAX);
         let attempts: Vec<_> = sockets
             .map(|socket| Box::pin(connect_tcp(socket)))
@@ -263,13 +263,10 @@ async fn greet(
 async fn clock_ahead_ms(control: &Control, context: &ChainContext, peer: PeerId) -> Option<i64> {
     let mut sealer = EnvelopeCodec::new(context, NodeId(0), 0);
     let sent = TimeUs(wall_us());
-    let question = encode(&ControlMessage::GetClock);
-    let question = sealer
-        .seal(sent, TimeUs(i64::MAX), question)
-        .encode()
-        .ok()?;
+    let request = encode(&ControlMessage::GetClock);
+    let request = sealer.seal(sent, TimeUs(i64::MAX), request).encode().ok()?;
     let answer = control
-        .request(peer, lanes::CONTROL, question.into(), LAYER_TIMEOUT)
+        .request(peer, lanes::CONTROL, request.into(), LAYER_TIMEOUT)
         .await
         .ok()?;
     let halfway_ms = sent.0.midpoint(wall_us()) / 1_000;

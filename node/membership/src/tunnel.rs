@@ -31,7 +31,8 @@ use tokio::io::{
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// A healthy peer loses some streams when many arrive at once.
+/// Number of attempts to open a stream. Even a healthy peer drops some streams when many arrive at
+/// once.
 const OPEN_ATTEMPTS: u32 = 8;
 const OPEN_RETRY: Backoff = Backoff::from_millis(5, 100);
 /// Time limit for setting up a tunnel, which may first wait for a bulk connection. An open tunnel
@@ -66,11 +67,11 @@ pub struct Tunnel<S = Stream> {
     pub lease: Lease,
 }
 
-/// A tunnel's place in its budget, and its right to stay open.
+/// Holds a tunnel's permit from the budget, and checks that the tunnel may stay open.
 pub struct Lease {
     tunnels: Tunnels,
     member: NodeId,
-    /// `None` within one node.
+    /// `None` for a loopback tunnel, which has no budget.
     _permit: Option<Permit>,
 }
 
@@ -176,8 +177,10 @@ impl Tunnels {
     /// Returns `None` unless the node is a member. A removed validator stays in the roster until it
     /// is replaced.
     fn peer_of(&self, member: NodeId) -> Option<PeerId> {
-        let is_allowed = self.control.is_membership_closed() && !self.ledger.must_refuse(member);
-        self.ledger.roster().peer_of(member).filter(|_| is_allowed)
+        if !self.control.is_membership_closed() || self.ledger.must_refuse(member) {
+            return None;
+        }
+        self.ledger.roster().peer_of(member)
     }
 }
 
@@ -186,8 +189,8 @@ fn offline() -> Failure {
 }
 
 impl<R: Route> Listener<R> {
-    /// Runs `handle` for each tunnel, in a task of its own, until the node shuts down. It gets the
-    /// authenticated opener.
+    /// Runs `handle` for each tunnel in its own task, until the node shuts down. `handle` receives
+    /// the authenticated id of the member that opened the tunnel.
     pub async fn serve<H, F>(&mut self, handle: H)
     where
         H: FnOnce(NodeId, R, Pending) -> F + Clone + Send + 'static,
@@ -200,10 +203,15 @@ impl<R: Route> Listener<R> {
             .await
         {
             let Some(member) = self.tunnels.ledger.roster().node_of(&peer) else {
+                tracing::debug!(%peer, "dropped inbound tunnel: the peer is not a member");
                 continue;
             };
-            let Ok((_, lease)) = self.tunnels.lease::<R>(member) else {
-                continue;
+            let lease = match self.tunnels.lease::<R>(member) {
+                Ok((_, lease)) => lease,
+                Err(failure) => {
+                    tracing::debug!(%member, reason = %failure.detail, "dropped inbound tunnel");
+                    continue;
+                }
             };
 
             let handle = handle.clone();
@@ -309,7 +317,7 @@ pub async fn read_frame(
 /// Reads and decodes a frame within the size limit of `lane`.
 ///
 /// # Errors
-/// Fails if the stream ends, or has something else.
+/// Fails if the stream ends, or the frame is too large or malformed.
 pub async fn read_message<T: BorshDeserialize + BorshSerialize>(
     stream: &mut (impl AsyncRead + Unpin),
     lane: Lane,

@@ -1,8 +1,8 @@
 //! Publishes this node's validator key if the ledger has another one.
 //!
-//! A node that was restored or has lost a file creates a new key. It therefore cannot vote in a
-//! seat whose votes it has forgotten. Once the new key is on the ledger, the node is seated again,
-//! in a new epoch.
+//! A node that was restored or has lost a file creates a new key. This prevents it from voting
+//! again under a key whose earlier votes it has forgotten. Once the new key is on the ledger, the
+//! node becomes a validator again in a new epoch.
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ use crate::scores::Candidate;
 use crate::selection::Selection;
 use crate::{Gateway, OpenAiError, Reply, Request};
 
-/// A reply has at most this much of the error of each model that was tried before.
+/// Maximum length of each skipped model's error message in a reply.
 const ERROR_CHARS_MAX: usize = 200;
 
 impl Gateway {
@@ -70,7 +70,11 @@ impl Gateway {
         for server in servers {
             // The list of servers may be older than a replacement, but the ledger is not.
             let follows_listing = own_if_public.is_none_or(|own| own == server.owner);
-            let file = listed_file(server.name).filter(|_| follows_listing);
+            let file = if follows_listing {
+                listed_file(server.name)
+            } else {
+                None
+            };
             files.insert((server.name, file.or(server.model.file)));
         }
 
@@ -83,9 +87,9 @@ impl Gateway {
         Ok(files)
     }
 
-    /// Returns the servers among which a virtual model chooses. They include one that would refuse
-    /// the caller only if the request names its models, because the caller then needs that error.
-    /// They do not include a server that calls avoid, or a quarantined one.
+    /// Returns the servers among which a virtual model chooses, without those that are quarantined
+    /// or avoided for a bad score. A server that would refuse the caller is included only if the
+    /// request names its models, because the caller should then see that error.
     pub(crate) async fn candidates(
         &self,
         selection: &Selection,
@@ -109,7 +113,7 @@ impl Gateway {
     }
 
     /// Sends a request to the model that it names, or to each model of its fallback list until one
-    /// answers. If none does, the error is that of the first.
+    /// answers. If all fail, returns the first model's error.
     pub(crate) async fn route(&self, mut request: Request) -> Result<Reply, OpenAiError> {
         // llama.vim sends an empty name if none is set.
         let named = request

@@ -26,7 +26,7 @@ const HOW_TO_MEASURE: &str =
     "To measure the models on your own questions, run `mesh30k model check FILE`.";
 
 /// Everything that this node knows about the models.
-struct Facts {
+struct ModelInventory {
     files: Vec<ModelListing>,
     servers: Vec<ModelRow>,
     scores: Arc<[ScoreRow]>,
@@ -61,7 +61,7 @@ impl Gateway {
             .filter_map(|host| Some((host, self.models().member_name(host)?)))
             .collect();
 
-        Facts {
+        ModelInventory {
             files,
             servers,
             scores,
@@ -73,7 +73,7 @@ impl Gateway {
     }
 }
 
-impl Facts {
+impl ModelInventory {
     fn list(&self) -> ModelList {
         let mut models = self.entries();
         let ranking = self.ranking(&models);
@@ -158,11 +158,11 @@ impl Facts {
         owner: AccountId,
     ) -> &'a mut ModelEntry {
         let owner = self.own_if_public.map(|_| owner);
-        let found = entries
+        let existing = entries
             .iter()
             .position(|entry| entry.name == name && entry.owner == owner);
-        let index = found.unwrap_or(entries.len());
-        if found.is_none() {
+        let index = existing.unwrap_or(entries.len());
+        if existing.is_none() {
             entries.push(ModelEntry {
                 name: name.to_owned(),
                 owner,
@@ -175,7 +175,7 @@ impl Facts {
         &mut entries[index]
     }
 
-    /// Returns the scores under a model's name, also those of weights that it no longer has.
+    /// Returns the scores recorded under a model's name, including those of its former weights.
     fn scores_of<'a>(&'a self, entry: &'a ModelEntry) -> impl Iterator<Item = &'a ScoreRow> {
         self.scores.iter().filter(move |row| {
             // On a public network, anybody can use a name, so only the host tells the owner.
@@ -290,8 +290,8 @@ impl Facts {
         advice
     }
 
-    /// Compares the first model with its best rival on each set. It says "use" only if that shows a
-    /// significant lead.
+    /// Compares the first model with its best rival on each set. The headline says "Use" instead of
+    /// "Try" only if the model has a significant lead and no significant loss.
     fn comparison(&self, first: &ModelEntry, rivals: &[ModelEntry]) -> ModelAdvice {
         let rival_scores: Vec<&Score> = rivals
             .iter()
@@ -429,7 +429,7 @@ mod tests {
             checked: TimeMs(0),
         };
         let scores = scores.iter().map(stored).collect();
-        let list = Facts {
+        let list = ModelInventory {
             files: Vec::new(),
             servers: servers.to_vec(),
             scores,

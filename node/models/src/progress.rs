@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 
 use crate::{Event, OpenAiError, Reply, Summary};
 
-/// More than the starts and the ends of the calls of the largest council.
+/// Capacity of the event channel. It holds the start and the end of every call of the largest
+/// council.
 const EVENTS_MAX: usize = 32;
-/// A text is searched for the end of its thoughts each time that it has grown by one part in this
-/// many. A search for each chunk would take quadratic time.
+/// The text is searched for the end of the model's reasoning whenever it has grown by a fraction of
+/// `1 / SEARCH_PARTS`. Searching after each chunk would take quadratic time.
 const SEARCH_PARTS: usize = 4_096;
 
 /// The sending end of a progress stream. Sending fails only if the client has gone, which also
@@ -59,7 +60,8 @@ impl Progress {
                 let bytes = choice.text.len();
                 if has_ended || bytes > read_bytes + read_bytes / SEARCH_PARTS {
                     read_bytes = bytes;
-                    // Thoughts without an opening tag show only at their end. That tag is then sent too.
+                    // Reasoning without an opening `<think>` is recognised only at its closing tag.
+                    // By then it has been sent, so the closing tag is sent too.
                     let start = match sent_bytes {
                         0 => bytes - choice.answer().len(),
                         sent_bytes => sent_bytes,

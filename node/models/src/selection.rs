@@ -39,7 +39,8 @@ enum Order {
     Named(Vec<AgentName>),
     /// By the scores on this set. The other models follow, the largest first.
     Set(AgentName),
-    /// The largest first, but those with scores change places by them.
+    /// The largest model first, except that models with scores are reordered among themselves by
+    /// score.
     Best,
 }
 
@@ -198,8 +199,8 @@ impl Selection {
 
     /// Returns the values for a request's `model`, in the order in which `auto` tries them.
     ///
-    /// A model that reports a lack of what the request needs comes last. Trying it first could load
-    /// it for nothing, or give an answer that ignores an image.
+    /// A model that reports that it lacks a needed ability, such as vision, comes last. Trying it
+    /// first could load it needlessly, or give an answer that ignores an image.
     pub(crate) fn fallback_list(&self, rows: &[ModelRow], needs: RequestNeeds) -> Vec<String> {
         let mut ranked = self.ranked(rows, needs);
         ranked.sort_by_key(|row| row.model.fit(needs) == Fit::LacksAbility);

@@ -1,16 +1,16 @@
 //! Credit limits: the value that a host delivers to an account before it is paid.
 //!
-//! An account has two kinds of credit. It *earns* half of what it has paid this host, so a host
-//! that loses this has still got two thirds of its price. It *borrows* the rest from a pool that all accounts share, so many new
-//! accounts gain no more than a few.
+//! An account has two kinds of credit. It *earns* credit worth half of what it has paid this host,
+//! so even if it defaults, the host has received two thirds of the total price. It *borrows* the
+//! rest from a pool that all accounts share, which bounds the gain of a Sybil attack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::{AccountId, Height, TimeMs, TxId, Uftns};
 
-/// An account is forgotten, with its debt and its earned credit, after a day without business.
+/// An account is forgotten, with its debt and its earned credit, after a day of inactivity.
 const FORGET_MS: u64 = 24 * 3_600_000;
-/// Number of recent payments that are remembered. An older one no longer counts.
+/// Number of recent payments that are remembered for deduplication. Older payments are ignored.
 const COUNTED_MAX: usize = 16_384;
 
 /// The limits of a host's credit.
@@ -45,8 +45,9 @@ pub struct Credit {
     tabs: BTreeMap<AccountId, Tab>,
     /// The sum of what the accounts have borrowed.
     borrowed: Uftns,
-    /// The payments that were counted, and the height up to which none counts any more.
+    /// Recent payments, remembered so that none is counted twice.
     counted: BTreeSet<(Height, TxId)>,
+    /// Payments at or below this height are ignored.
     counted_until: Height,
 }
 
@@ -87,7 +88,8 @@ impl CreditLimits {
     }
 
     fn borrowed_by(&self, tab: &Tab) -> Uftns {
-        // A model's prompt is charged afterwards, and must not empty the pool.
+        // A model's prompt is charged after the work, so a tab can exceed its limit. Cap the
+        // excess, so that one account cannot empty the pool.
         let uncovered = tab.charged.saturating_sub(self.covered(tab));
         uncovered.min(self.borrowed)
     }
@@ -147,7 +149,7 @@ impl Credit {
         });
     }
 
-    /// Forgets the accounts that have had no business for a day, which refills the pool.
+    /// Forgets the accounts that have been inactive for a day, which refills the pool.
     pub fn expire(&mut self, now: TimeMs) {
         let is_old = |_: &AccountId, tab: &mut Tab| now.since_ms(tab.changed) >= FORGET_MS;
         for (_, tab) in self.tabs.extract_if(.., is_old) {
@@ -163,6 +165,7 @@ impl Credit {
             .filter(|(_, owed)| !owed.is_zero())
     }
 
+    /// Applies `change` to an account's tab, and updates the total borrowed from the pool.
     fn change(&mut self, account: AccountId, now: TimeMs, change: impl FnOnce(&mut Tab)) {
         let tab = self.tabs.entry(account).or_default();
         let by_others = self.borrowed.saturating_sub(self.limits.borrowed_by(tab));

@@ -5,8 +5,8 @@
 //!
 //! # Main types
 //! - [`Credit`] decides how much a host delivers before it is paid.
-//! - [`UnpaidTime`] limits the work that a host does for results that nobody takes.
-//! - [`sum_reports`] gives the one report that stands for many runs.
+//! - [`UnpaidTime`] limits the work that a host does for results that are never collected.
+//! - [`sum_reports`] aggregates the reports of many runs into one.
 //! - [`Payment`] pays one receipt on the ledger, at most once.
 //!
 //! # Data flow

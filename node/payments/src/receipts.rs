@@ -1,13 +1,13 @@
-//! One receipt for many runs, so that the ledger checks and stores only that one.
+//! Aggregation of many runs into one receipt, so that the ledger verifies and stores only one.
 
 use mesh30k_ledger::features::escrow::{MAX_RECEIPT_RUNS, TaskReport};
 use mesh30k_ledger::types::Hash;
 
-/// Returns the report that stands for all of `reports`. The sum of one report is that report.
+/// Aggregates `reports` into one report. The sum of a single report is that report.
 ///
 /// Returns `None` unless there are 1 to [`MAX_RECEIPT_RUNS`] reports of single runs, which have the
-/// same task, module and agent, and whose sums do not overflow. A report of a model's tokens is not
-/// one of a run.
+/// same task, module and agent, and whose sums do not overflow. Reports for a model's tokens cannot
+/// be aggregated.
 pub fn sum_reports(reports: &[TaskReport]) -> Option<TaskReport> {
     let (first, others) = reports.split_first()?;
     if reports.len() > MAX_RECEIPT_RUNS as usize || !reports.iter().all(is_single_run) {
@@ -37,7 +37,7 @@ fn add(sum: &TaskReport, next: &TaskReport) -> Option<TaskReport> {
 
     Some(TaskReport {
         runs: sum.runs.checked_add(1)?,
-        // A sum names no job, so nobody can prove it false.
+        // An aggregate has no input or output hash, so no fraud proof can refer to it.
         input: Hash::ZERO,
         output: Hash::ZERO,
         exit_code: 0,

@@ -93,7 +93,7 @@ impl SimulatedLedger {
         }
     }
 
-    /// Draws whether a fault happens.
+    /// Decides at random whether a fault happens.
     pub fn is_faulty(&self, per_mille: u64) -> bool {
         self.below(1_000) < per_mille * self.severity
     }
@@ -123,7 +123,7 @@ impl SimulatedLedger {
         tx
     }
 
-    /// Returns the answer of a wallet that waits no longer.
+    /// Returns what the wallet answers if it stops waiting for `tx` now.
     pub fn answer(&self, tx: &TxId) -> Answer {
         match self.outcome(tx) {
             Ok(Some(outcome)) => Answer::Final(Box::new(outcome)),
@@ -168,7 +168,11 @@ impl SimulatedLedger {
                 Ok(effect) => Outcome::Executed { fee, effect },
                 Err(rejection) => Outcome::Rejected { fee, rejection },
             };
-            let seen = Some(outcome).filter(|_| !self.is_faulty(10));
+            let seen = if self.is_faulty(10) {
+                None
+            } else {
+                Some(outcome)
+            };
             self.finals.insert(pending.tx, (now, seen));
         }
         self.sync_node();

@@ -1,4 +1,4 @@
-//! A host's limit on work whose result nobody takes.
+//! A host's limit on work whose result is never collected.
 //!
 //! A requester can waste a host's time by cancelling jobs, or by never paying for a withheld result.
 //! The host therefore counts the unpaid time of each account in a leaky bucket, and refuses jobs
@@ -10,8 +10,7 @@ use mesh30k_ledger::types::{AccountId, TimeMs};
 
 /// The unpaid time that every account is allowed. It covers cancelled tasks and hedged parts.
 const ALLOWANCE_MS: u64 = 300_000;
-/// Unpaid time is forgiven at one part in this many of elapsed time, and one part in this many of
-/// paid time.
+/// The leak rate: every 10 s that pass, and every 10 s of paid work, forgive 1 s of unpaid time.
 const FORGIVE_ONE_IN: u64 = 10;
 /// Maximum number of accounts with unpaid time. The account with the least is forgotten first.
 const ACCOUNTS_MAX: usize = 4_096;

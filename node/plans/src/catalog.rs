@@ -12,7 +12,7 @@ const NAMES_MAX: usize = 1_000;
 
 /// Returns the catalog, without the denials of the owner's policy.
 pub(crate) async fn catalog(services: &Services) -> Catalog {
-    // No node holds the names of a large mesh.
+    // In a large mesh no node knows all names, so the checker must accept any.
     if !services.mesh.is_small() {
         return Catalog {
             actions: actions(services),

@@ -56,8 +56,8 @@ impl Services {
     }
 
     /// Creates a file that can become a blob, if the disk has room for `size` bytes. Blocks. The
-    /// blob store checks that only after the file is written, and a full disk would have stopped
-    /// the ledger by then.
+    /// blob store's own check comes only after the write, when a full disk would already have
+    /// stopped the ledger.
     pub(crate) fn temp_file(&self, size: u64) -> io::Result<(TempFile, File)> {
         let temp = self.blobs.temp_file();
         let file = File::options()

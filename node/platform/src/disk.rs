@@ -17,7 +17,8 @@ pub const SEPARATE_SYNCS_MAX: usize = 256;
 ///
 /// Skips a file that no longer exists, or whose file system cannot sync it.
 pub fn sync_files(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
-    // An error of the whole file system may concern other files, so the separate syncs then decide.
+    // If syncing the whole file system fails, the error may concern other files. Fall back to
+    // syncing each file.
     if files.len() > SEPARATE_SYNCS_MAX && sync_file_system(root).is_ok() {
         return Ok(());
     }

@@ -26,8 +26,9 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// The words to put before a program and its arguments.
 ///
-/// While a redirection closes a descriptor, a shell keeps a close-on-exec copy. After a failed
-/// `exec`, dash restores it for the trap. Bash does so only with `execfail`.
+/// The socket must close on a successful `exec`, but stay usable after a failed one. `3>&-` does
+/// both, because the shell keeps a close-on-exec copy of the descriptor. After a failed `exec`,
+/// dash restores it for the trap. Bash does so only with `execfail`.
 pub const COMMAND_PREFIX: [&str; 4] = [
     "/bin/sh",
     "-c",
@@ -44,8 +45,8 @@ pub const LATE_MAX_US: i64 = 1_000_000;
 pub const QUIET_TIME: Duration = Duration::from_millis(20);
 
 const SHELL_SOCKET: RawFd = 3;
-/// The longest single sleep. The kernel's slack grows with a timeout, and a timeout stops while the
-/// machine sleeps.
+/// The longest single sleep. A longer timeout would be less precise, because the kernel's timer
+/// slack grows with it. A timeout also stops counting while the machine is suspended.
 const SLEEP_MAX_US: i64 = 50_000;
 #[cfg(target_os = "linux")]
 const BOOT_CLOCK: ClockId = ClockId::Boottime;
@@ -122,8 +123,8 @@ impl Window {
     }
 }
 
-/// How far a timed launch has come. The side that runs the program and the side that chooses the
-/// instant share it.
+/// The state of a timed launch. It is shared by the code that runs the program and the code that
+/// chooses the start time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     pub is_ready: bool,
@@ -217,7 +218,7 @@ impl Launcher {
     /// # Errors
     /// Fails if the process ends first.
     pub fn wait_ready(&self) -> Result<(), LaunchError> {
-        if self.has_closed()? {
+        if self.read_message_or_eof()? {
             Err(LaunchError::Exited)
         } else {
             Ok(())
@@ -238,7 +239,7 @@ impl Launcher {
             return Err(window.missed());
         }
         let started = BootTimeUs::now();
-        if self.has_closed()? {
+        if self.read_message_or_eof()? {
             Ok(started)
         } else {
             Err(LaunchError::Exec)
@@ -246,7 +247,7 @@ impl Launcher {
     }
 
     /// Consumes the shell's next message. Returns `true` if the socket closed instead.
-    fn has_closed(&self) -> io::Result<bool> {
+    fn read_message_or_eof(&self) -> io::Result<bool> {
         match (&self.0).read_exact(&mut [0]) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(true),
             read => read.map(|()| false),

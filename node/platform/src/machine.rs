@@ -110,8 +110,8 @@ impl CpuTimes {
     /// Returns the average load of processes with normal priority since `before`, in thousandths of
     /// a core.
     ///
-    /// Nodes and their jobs are niced, so they do not count. The kernel does not say on whose
-    /// behalf it has worked, so its time is divided in proportion to user time.
+    /// Nodes and their jobs are niced, so they do not count. The kernel does not report which
+    /// processes caused its system time, so that time is split in proportion to user time.
     pub fn load_millicores(&self, before: &Self) -> Option<u32> {
         let since = |now: u64, then: u64| u128::from(now.saturating_sub(then));
         let user = since(self.user, before.user);

@@ -27,14 +27,14 @@ pub fn network_file_system(path: &Path) -> io::Result<Option<&'static str>> {
 }
 
 fn network_type_in(mounts: &str, path: &Path) -> Option<&'static str> {
-    let above = mounts.lines().filter_map(|line| {
+    let containing = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
         let mount_point = fields.next()?.replace("\\040", " ");
         path.starts_with(&mount_point)
             .then_some((mount_point.len(), fields.next()?))
     });
     // Of several mounts at one point, the last hides the others.
-    let (_, kind) = above.max_by_key(|(length, _)| *length)?;
+    let (_, kind) = containing.max_by_key(|(length, _)| *length)?;
     NETWORK_TYPES
         .split(' ')
         .find(|known| *known == kind.trim_start_matches("fuse."))

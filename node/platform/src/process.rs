@@ -69,7 +69,7 @@ pub fn memory_kib(pid: u32, measure: Memory) -> io::Result<u64> {
     procfs::read(&format!("{pid}/status"), |status| number(status, label))
 }
 
-/// What a process takes from its machine, apart from the files that it has mapped.
+/// The memory and threads that a process uses. Mapped files do not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PrivateUsage {
     /// The sum of its anonymous memory, its swap and its page tables, in KiB.
@@ -155,14 +155,14 @@ pub fn descendants() -> io::Result<Vec<u32>> {
             children.entry(stat.parent).or_default().push(pid);
         }
     }
-    let mut found = Vec::new();
+    let mut descendants = Vec::new();
     let mut unvisited = vec![std::process::id()];
     while let Some(parent) = unvisited.pop() {
-        let below = children.remove(&parent).unwrap_or_default();
-        found.extend(&below);
-        unvisited.extend(below);
+        let direct = children.remove(&parent).unwrap_or_default();
+        descendants.extend(&direct);
+        unvisited.extend(direct);
     }
-    Ok(found)
+    Ok(descendants)
 }
 
 /// Returns whether process `pid` in this PID namespace has `file` open.

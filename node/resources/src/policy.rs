@@ -14,7 +14,8 @@ const COOLING_C: u32 = 10;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Policy {
     is_hot: bool,
-    /// The number of cores that count as used by other programs, and when so many last were.
+    /// The number of cores that count as used by other programs, and the last time that the load
+    /// was that high.
     taken: (u32, TimeMs),
 }
 

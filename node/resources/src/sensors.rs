@@ -39,10 +39,10 @@ impl Sensors {
             .ok();
 
         let mut thermometers: Vec<Component> = Components::new_with_refreshed_list().into();
-        thermometers.retain(|it| {
+        thermometers.retain(|thermometer| {
             CPU_LABELS
                 .iter()
-                .any(|word| it.label().to_lowercase().contains(word))
+                .any(|word| thermometer.label().to_lowercase().contains(word))
         });
 
         // On Linux, this respects the CPU affinity and the cgroup's CPU quota.
@@ -54,9 +54,9 @@ impl Sensors {
 
         let detected = files.iter().flat_map(SystemFiles::accelerators);
         let mut accelerators: Vec<_> = detected
-            .map(|it| Accelerator {
-                name: it.name,
-                memory_mib: it.memory_mib,
+            .map(|device| Accelerator {
+                name: device.name,
+                memory_mib: device.memory_mib,
             })
             .collect();
         accelerators.extend(BUILT_IN_ACCELERATOR.map(|name| Accelerator {
@@ -98,13 +98,13 @@ impl Sensors {
         self.readings.load_millicores = self
             .cpu_times
             .zip(before)
-            .and_then(|(it, before)| it.load_millicores(&before));
+            .and_then(|(times, before)| times.load_millicores(&before));
 
         let elapsed_ms = now.since_ms(std::mem::replace(&mut self.cpu_read, now));
         let busy_us = self
             .cpu_times
             .zip(before)
-            .map(|(it, before)| it.busy_us().saturating_sub(before.busy_us()));
+            .map(|(times, before)| times.busy_us().saturating_sub(before.busy_us()));
         let all_millicores = self.readings.machine_cores.saturating_mul(1_000);
         let used_millicores =
             busy_us.and_then(|busy_us| u32::try_from(busy_us.checked_div(elapsed_ms)?).ok());
@@ -149,14 +149,14 @@ impl Sensors {
         }
         let degrees = self.thermometers.iter().filter_map(Component::temperature);
         readings.temperature_c = degrees
-            .filter(|it| (1.0..125.0).contains(it))
-            .map(|it| it as u32)
+            .filter(|celsius| (1.0..125.0).contains(celsius))
+            .map(|celsius| celsius as u32)
             .max();
 
         let battery = self.files.as_ref().and_then(SystemFiles::battery);
-        readings.battery = battery.map(|it| Battery {
-            is_discharging: it.is_discharging,
-            charge_percent: it.charge_percent,
+        readings.battery = battery.map(|battery| Battery {
+            is_discharging: battery.is_discharging,
+            charge_percent: battery.charge_percent,
         });
     }
 }

@@ -37,7 +37,7 @@ pub struct BudgetPermit {
     own: Option<OwnedSemaphorePermit>,
 }
 
-/// The limit that has too little left for an amount.
+/// The limit that the requested amount would have exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Exhausted {
     #[error("its own limit has only {available} left")]

@@ -4,11 +4,11 @@
 //! as an argument, so that it can be tested and simulated.
 //!
 //! In a process that runs a node, wall-clock time is the *node clock*: the boot clock plus an
-//! offset. It counts sleep, but setting the system clock does not move it. In a private mesh it
-//! follows mesh time, and otherwise the steps of the system clock that last. It never goes back by
-//! more than 30 s; the process restarts instead ([`Restart`]). So state in memory needs no defence
-//! against wrong clocks. Stored timestamps do: they may be far in the future, and deletion by age
-//! must wait for [`is_settled_for`].
+//! offset. It advances while the machine sleeps, but setting the system clock does not move it. In
+//! a private mesh it follows mesh time; otherwise it follows the system clock, with steps
+//! debounced. It never goes back by more than 30 s; the process restarts instead ([`Restart`]). So
+//! state in memory needs no defence against wrong clocks. Stored timestamps do: they may be far in
+//! the future, and deletion by age must wait for [`is_settled_for`].
 #![expect(
     clippy::disallowed_methods,
     reason = "the only place that reads the system clocks"
@@ -27,7 +27,8 @@ use parking_lot::{Mutex, MutexGuard};
 use self::discipline::Discipline;
 pub use self::discipline::Restart;
 
-/// Readings of the two local clocks that are further apart were interrupted, and are repeated.
+/// Maximum time between reading the boot clock and the system clock. A slower pair of readings was
+/// interrupted, and is repeated.
 const READING_MAX_US: i64 = 200;
 const READING_TRIES: usize = 8;
 /// Interval at which a node calls [`check_system_clock`].
@@ -118,8 +119,8 @@ pub fn system_ahead_us() -> i64 {
     }
 }
 
-/// Like [`system_ahead_us`], but without a step that has yet to last. A validator contributes this
-/// clock to mesh time.
+/// Like [`system_ahead_us`], but ignores a step of the system clock that is still being debounced.
+/// A validator contributes this clock to mesh time.
 pub fn debounced_ahead_us() -> i64 {
     NODE.get()
         .map_or(0, |node| node.discipline().debounced_ahead_us())

@@ -8,8 +8,8 @@ use mesh30k_p2p::{AddressPrefix, PeerId};
 
 use crate::budget::{BudgetPermit, KeyedBudget};
 
-/// Shares a resource between peers, each of which has one turn at a time. The caller chooses the
-/// unit.
+/// Shares a resource fairly between peers. Each peer may hold one grant at a time. The caller
+/// chooses the unit.
 #[derive(Debug)]
 pub struct FairQueue {
     peers: KeyedBudget<PeerId>,

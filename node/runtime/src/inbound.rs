@@ -7,13 +7,13 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
 use mesh30k_p2p::{Control, Inbound, Undecodable, ValidationResult};
 
-/// Decodes a lane's request or notice, whose size the lane has limited. If that fails, the sender
-/// has its answer, and the result is `None`. See [`Inbound::decode`].
+/// Decodes a lane's request or notice, whose size the lane has already limited. On failure it
+/// answers the sender and returns `None`. See [`Inbound::decode`].
 pub fn decode<T: BorshDeserialize + BorshSerialize>(inbound: &mut Inbound) -> Option<T> {
     inbound.decode(|body| codec::decode(body, body.len()).map_err(|error| cause(&error)))
 }
 
-/// Classifies the error of a lane's message.
+/// Classifies a decoding error as an unknown message type or a malformed message.
 pub fn cause(error: &CodecError) -> Undecodable {
     if error.is_unknown_variant() {
         Undecodable::Unknown
@@ -36,8 +36,9 @@ pub fn gossip_verdict(error: &CodecError) -> ValidationResult {
     }
 }
 
-/// Keeps a private mesh from forwarding valid gossip, which its publisher has sent to every member.
-/// Use it only for a message that is repeated, or that a member fetches if it has missed it.
+/// Turns `Accept` into `Ignore` in a private mesh, so that valid gossip is not forwarded: its
+/// publisher has already sent it to every member. Use it only for a message that is repeated, or
+/// that a member fetches if it has missed it.
 pub fn forward_only_if_public(control: &Control, verdict: ValidationResult) -> ValidationResult {
     match verdict {
         ValidationResult::Accept if control.is_membership_closed() => ValidationResult::Ignore,

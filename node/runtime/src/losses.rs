@@ -1,7 +1,7 @@
 //! The list of data that a node has lost.
 //!
-//! A node repairs itself when it starts, and often nobody reads its output. So each loss is also a
-//! line in a file, and `mesh30k status` warns until the owner deletes that file.
+//! A node repairs itself when it starts, and often nobody reads its output. So each loss is also
+//! recorded as a line in a file, and `mesh30k status` warns until the owner deletes that file.
 
 use std::path::Path;
 use std::{fs, io};

@@ -82,10 +82,10 @@ impl Lines {
 
     /// Waits up to 500 ms for all queued lines to be written.
     pub fn flush(&self) {
-        let (tell, told) = sync_channel(1);
+        let (done_sender, done) = sync_channel(1);
         // Do not wait if the queue is full, because the output is then stalled.
-        if self.0.try_send(Message::Flush(tell)).is_ok() {
-            let _ = told.recv_timeout(FLUSH_MAX);
+        if self.0.try_send(Message::Flush(done_sender)).is_ok() {
+            let _ = done.recv_timeout(FLUSH_MAX);
         }
     }
 }
@@ -99,7 +99,7 @@ fn write_all(waiting: &Receiver<Message>, mut out: impl Write) {
                 }
             }
             // The waiter may have timed out.
-            Message::Flush(tell) => drop(tell.try_send(())),
+            Message::Flush(done_sender) => drop(done_sender.try_send(())),
         }
     }
 }
@@ -109,16 +109,16 @@ fn write_all(waiting: &Receiver<Message>, mut out: impl Write) {
 fn one_line(line: &[u8]) -> String {
     let text = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(line));
     let mut parts = text.split('\u{1b}').map(visible);
-    let mut shown = parts.next().unwrap_or_default().into_owned();
+    let mut escaped = parts.next().unwrap_or_default().into_owned();
     for part in parts {
-        shown.push_str(if STYLES.iter().any(|style| part.starts_with(style)) {
+        escaped.push_str(if STYLES.iter().any(|style| part.starts_with(style)) {
             "\u{1b}"
         } else {
             "\\u001b"
         });
-        shown.push_str(&part);
+        escaped.push_str(&part);
     }
-    shown + "\n"
+    escaped + "\n"
 }
 
 /// Treats each `write` call as one complete line, which is how `tracing-subscriber` writes.

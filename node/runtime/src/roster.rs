@@ -254,8 +254,8 @@ impl SharedRoster {
         self.validators.load_full()
     }
 
-    /// Returns whether a node may be switched off without concern to others. With open membership,
-    /// that holds for every node but the validators.
+    /// Returns whether it is normal for a node to be offline. With open membership, that holds for
+    /// every node except the validators.
     pub fn may_be_absent(&self, node: NodeId) -> bool {
         matches!(self.role_of(node), Some(Role::Hub | Role::Ordinary))
     }

@@ -168,26 +168,26 @@ async fn saved(State(state): State<ApiState>) -> Answer<Vec<SavedRow>> {
     saved_rows(&state).map(Json)
 }
 
-/// Returns the log of an attached, detached or saved agent. Every agent id is also a valid name;
-/// the name wins.
+/// Returns the log of an attached, detached or saved agent, given its name or id. Every id is also
+/// a valid name, and a matching name takes precedence.
 async fn log(
     State(state): State<ApiState>,
     Segment(name): Segment<AgentName>,
 ) -> Answer<Vec<LogRow>> {
     let attached = &state.member()?.attached;
     let current = attached.rows();
-    let kept = attached.checkpoints().rows();
+    let checkpoints = attached.checkpoints().rows();
     let current = current.iter().map(|row| (row.agent, Some(row.name)));
-    let known: Vec<_> = current
-        .chain(kept.iter().map(|row| (row.agent, row.name)))
+    let agents: Vec<_> = current
+        .chain(checkpoints.iter().map(|row| (row.agent, row.name)))
         .collect();
 
     let by_id = || {
-        known
+        agents
             .iter()
             .find(|(agent, _)| agent.to_string() == name.as_str())
     };
-    let agent = known
+    let agent = agents
         .iter()
         .find(|(_, called)| *called == Some(name))
         .or_else(by_id)
@@ -332,17 +332,16 @@ fn unknown(name: AgentName) -> ApiError {
     ))
 }
 
-/// Returns the saved agents. One that has attached again has recovered, unless its resident program
-/// fails.
+/// Returns the saved agents. An agent that has attached again shows no failure, unless its resident
+/// program is failing.
 fn saved_rows(state: &ApiState) -> Result<Vec<SavedRow>, ApiError> {
     let attached = state.member()?.attached.rows();
     let mut rows = state.member()?.saved.rows();
     for row in rows.iter_mut().filter(|row| row.is_running) {
-        if let Some(it) = attached
-            .iter()
-            .find(|it| it.name == row.name && (it.is_present || it.failure.is_some()))
-        {
-            row.failure = it.failure.clone();
+        if let Some(current) = attached.iter().find(|current| {
+            current.name == row.name && (current.is_present || current.failure.is_some())
+        }) {
+            row.failure = current.failure.clone();
             row.failed_at = None;
         }
     }

@@ -40,10 +40,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REVOKED: &str = "the token has expired or was revoked during this request";
 /// The MCP server holds about this many copies of a message while it translates it into a request.
 const MCP_COPIES: u64 = 4;
-/// The jobs of agents may use the owner's reserve, so their shares limit only bytes.
+/// Pool for the requests with which agents run jobs. They may use the capacity that is reserved for
+/// the owner, so only their bytes are limited, and not their number.
 const WORK_POOL: Pool = Pool {
     paths: &["/v1/work"],
-    places: usize::MAX / 4,
+    slots: usize::MAX / 4,
 };
 
 /// Returns the permission that `request` needs.
@@ -90,7 +91,7 @@ impl Auth {
     fn check(&self, request: &Request) -> Result<Option<Identity>, ApiError> {
         let permission = permission_of(request);
         let identity = self.identify(&Credential::of(request));
-        let scope = identity.map(|it| it.scope);
+        let scope = identity.map(|identity| identity.scope);
         let needs_no_token = match permission {
             Permission::Public => true,
             // Local clients find the owner token here, so the route must also work when a proxy is
@@ -133,9 +134,10 @@ impl Auth {
         Err(refusal(permission, problem))
     }
 
-    /// Takes the request's share. The owner needs none. Neither do its agents for their jobs, nor
-    /// the requests with which the owner's client finds the node and its token.
-    fn share(
+    /// Admits the request against its caller's share of the API limits. Returns `None` for exempt
+    /// requests: the owner's, those with which agents run jobs, and those with which the owner's
+    /// client finds the node and its token.
+    fn acquire_share(
         &self,
         request: &Request,
         scope: Option<Scope>,
@@ -158,14 +160,14 @@ impl Auth {
     /// still bounded. Its response is never refused, because it may carry a job that is already
     /// leased.
     async fn run_unshared(&self, mut request: Request, next: Next) -> Result<Response, ApiError> {
-        let Some(share) = self.work_share(&request)? else {
+        let Some(share) = self.acquire_work_share(&request)? else {
             return Ok(next.run(request).await);
         };
         request.extensions_mut().insert(Arc::clone(&share));
         Ok(share.scope(next.run(request)).await)
     }
 
-    fn work_share(&self, request: &Request) -> Result<Option<Arc<Share>>, ApiError> {
+    fn acquire_work_share(&self, request: &Request) -> Result<Option<Arc<Share>>, ApiError> {
         if permission_of(request) != Permission::Work {
             return Ok(None);
         }
@@ -175,21 +177,26 @@ impl Auth {
             .map(Some)
     }
 
-    /// Waits until `credential` no longer proves `identity`.
-    async fn revoked(self: Arc<Self>, credential: Credential, identity: Option<Identity>) {
+    /// Waits until `credential` no longer authenticates `identity`.
+    async fn wait_for_revocation(
+        self: Arc<Self>,
+        credential: Credential,
+        identity: Option<Identity>,
+    ) {
         while self.identify(&credential) == identity {
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
 }
 
-/// Identifies the caller. All callers without a valid token count as one.
+/// Returns the key under which the caller's requests are limited. All callers without a valid token
+/// share the key `None`.
 fn holder_of(request: &Request, scope: Option<Scope>) -> Option<Hash> {
     scope.map(|_| Credential::of(request).holder())
 }
 
-/// Tells the handler who is calling.
-fn hand_over(request: &mut Request, identity: Option<Identity>) {
+/// Adds the caller's identity to the request's extensions, where handlers read it.
+fn attach_identity(request: &mut Request, identity: Option<Identity>) {
     if let Some(identity) = identity {
         request.extensions_mut().insert(identity);
         request.extensions_mut().insert(identity.caller);
@@ -232,19 +239,19 @@ fn pool_of(path: &str) -> Option<Pool> {
     if path == "/v1/live" {
         return Some(Pool {
             paths: &["/v1/live"],
-            places: VIEWERS_MAX,
+            slots: VIEWERS_MAX,
         });
     }
     if path.ends_with("/output") {
         return Some(Pool {
             paths: &["/output"],
-            places: DOWNLOADS_MAX,
+            slots: DOWNLOADS_MAX,
         });
     }
     let class = ROUTE_CLASSES.into_iter().find(|class| class.has(path))?;
     Some(Pool {
         paths: class.prefixes,
-        places: class.at_once,
+        slots: class.at_once,
     })
 }
 
@@ -256,16 +263,16 @@ pub(super) async fn authorize(
     next: Next,
 ) -> Result<Response, ApiError> {
     let identity = auth.check(&request)?;
-    let scope = identity.map(|it| it.scope);
+    let scope = identity.map(|identity| identity.scope);
     if scope.is_some()
         && let Some(connection) = request.extensions().get::<Arc<Connection>>()
     {
         connection.protect();
     }
 
-    let share = auth.share(&request, scope)?;
+    let share = auth.acquire_share(&request, scope)?;
     let credential = Credential::of(&request);
-    hand_over(&mut request, identity);
+    attach_identity(&mut request, identity);
     let Some(share) = share else {
         return auth.run_unshared(request, next).await;
     };
@@ -289,7 +296,7 @@ pub(super) async fn authorize(
     let response = tokio::select! {
         biased;
         response = Arc::clone(&share).scope(next.run(request)) => response,
-        () = Arc::clone(&auth).revoked(credential.clone(), identity) => return Err(ApiError::unauthorized(REVOKED)),
+        () = Arc::clone(&auth).wait_for_revocation(credential.clone(), identity) => return Err(ApiError::unauthorized(REVOKED)),
     };
 
     // The token may have been revoked while the handler was reading.
@@ -308,22 +315,22 @@ pub(super) async fn authorize(
     } else {
         response.map(|body| charge_stream(body, Arc::clone(&share)))
     };
-    let revoked = auth.revoked(credential, identity).boxed();
+    let revoked = auth.wait_for_revocation(credential, identity).boxed();
     Ok(response.map(|body| guard_stream(body, revoked, share)))
 }
 
-/// Authorises a request that the MCP server makes for a tool. The share of the MCP request covers
-/// it. It runs in another task, so it enters the gate itself; the MCP request holds no permit while
-/// it waits.
+/// Authorises a request that the MCP server makes for a tool. It needs no share, because the
+/// enclosing MCP request already has one. It does enter the gate, because it runs in another task
+/// and the MCP request holds no permit while it waits.
 pub(super) async fn authorize_tool(
     State(auth): State<Arc<Auth>>,
     mut request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     let identity = auth.check(&request)?;
-    let scope = identity.map(|it| it.scope);
+    let scope = identity.map(|identity| identity.scope);
     let holder = holder_of(&request, scope);
-    hand_over(&mut request, identity);
+    attach_identity(&mut request, identity);
 
     if scope == Some(Scope::Owner) {
         return Ok(next.run(request).await);
@@ -356,7 +363,8 @@ impl AsRef<[u8]> for GuardedBuffer {
     }
 }
 
-/// Charges a response that is in memory to `share`, and holds that until the response is sent.
+/// Charges a buffered response to `share`. Both the charge and the share last until the response is
+/// sent.
 async fn guard_buffer(response: Response, share: Arc<Share>) -> Result<Response, ApiError> {
     let (parts, body) = response.into_parts();
     let bytes = to_bytes(body, usize::MAX)

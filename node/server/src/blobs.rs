@@ -173,7 +173,8 @@ async fn prepare(
     }))
 }
 
-/// Adds the free space to the refusal of a full disk. The client adds the size of its file.
+/// Converts an upload error. For a full disk, the message states the free space, and the client
+/// adds the size of its file.
 fn upload_error(state: &ApiState, error: UploadError) -> ApiError {
     if !matches!(error, UploadError::Blob(BlobError::DiskFull)) {
         return error.into();
@@ -215,8 +216,8 @@ async fn show(
     }
 
     let info = blocking(move || blobs.find(&hash)).await??;
-    // Whether a directory is complete would reveal whether other people have the files that it
-    // names.
+    // Hide directories. Their completeness would reveal whether other people have uploaded the
+    // files that they list.
     if info.is_directory || !info.is_complete || info.replica_for.is_some() {
         return Err(unknown);
     }

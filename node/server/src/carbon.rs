@@ -32,11 +32,11 @@ const DECLARATION_ROWS: usize = 10_000;
 /// Returns one page of totals, starting at block `from`.
 pub(super) async fn report(
     State(state): State<ApiState>,
-    Params(asked): Params<PageQuery>,
+    Params(params): Params<PageQuery>,
 ) -> Result<Json<CarbonPage>, ApiError> {
     let ledger = state.ledger().reader().clone();
-    let from = Height(asked.from.unwrap_or(1).max(1));
-    let sums = if asked.per_task == Some(true) {
+    let from = Height(params.from.unwrap_or(1).max(1));
+    let sums = if params.per_task == Some(true) {
         CarbonReport::per_task()
     } else {
         CarbonReport::default()

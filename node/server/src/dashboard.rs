@@ -95,10 +95,10 @@ pub(super) fn files<S: Clone + Send + Sync + 'static>() -> Router<S> {
 /// Responds with the file, or with 304 if the browser's ETag matches.
 fn answer((_, kind, content): File, headers: &HeaderMap) -> Response {
     let tag = format!("\"{}\"", Hash::of(content));
-    let is_known = headers
+    let is_cached = headers
         .get(header::IF_NONE_MATCH)
-        .is_some_and(|known| known.as_bytes() == tag.as_bytes());
-    let mut response = if is_known {
+        .is_some_and(|etag| etag.as_bytes() == tag.as_bytes());
+    let mut response = if is_cached {
         StatusCode::NOT_MODIFIED.into_response()
     } else {
         content.into_response()

@@ -75,8 +75,8 @@ pub(super) async fn start(
     Ok(AcceptedResponse(EventAccepted { id }))
 }
 
-/// Refuses an action that selects an agent which is closed to logins. The dashboard signs with the
-/// member's key, so the agent would take the event for its owner's.
+/// Refuses an action from a dashboard login if it could select an agent that does not allow logins.
+/// The dashboard signs with the member's key, so the agent would treat the event as its owner's.
 fn check_login_event(state: &ApiState, signed: &SignedEvent) -> Result<(), ApiError> {
     let member = state.member()?;
     let event = &signed.event;
@@ -91,7 +91,7 @@ fn check_login_event(state: &ApiState, signed: &SignedEvent) -> Result<(), ApiEr
         let subscribes = roster
             .agents
             .get(agent)
-            .is_some_and(|it| it.capabilities.contains(Capabilities::ACTUATE));
+            .is_some_and(|record| record.capabilities.contains(Capabilities::ACTUATE));
         event.agents.contains(agent) || (event.agents.is_empty() && subscribes)
     };
     let Some(agent) = member

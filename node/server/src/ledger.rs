@@ -108,9 +108,9 @@ pub(super) async fn submit_batch(
     Body(body): Body<BatchBody>,
 ) -> Result<Submitted<BatchAnswer>, ApiError> {
     if body.hex.len() > MAX_TRANSACTIONS {
-        let found = body.hex.len();
+        let count = body.hex.len();
         return Err(ApiError::too_large(format!(
-            "`hex` has {found} transactions; the limit is {MAX_TRANSACTIONS}"
+            "`hex` has {count} transactions; the limit is {MAX_TRANSACTIONS}"
         )));
     }
 
@@ -240,12 +240,13 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
     });
     let (account, grant_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
 
-    // A scope's account numbers its freeze commands, which may be ahead of the ledger.
+    // The nonce of a scope's account counts its freeze commands, including those that the ledger
+    // has not recorded yet.
     let (account, pending_nonce) = if let Some(scope) = id.scope() {
         let nonce = state.member()?.mesh.freezes().pending_nonce(scope);
         let nonce = nonce.map_err(|error| ApiError::internal(&error))?;
         let account = account.unwrap_or_default();
-        // The freezes follow the ledger with a short delay.
+        // The node's view of the freezes lags slightly behind the ledger, so take the higher nonce.
         let nonce = nonce.max(account.nonce);
         (account, nonce)
     } else {
@@ -303,7 +304,8 @@ pub(super) async fn funds(
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<AccountFunds>, ApiError> {
     let store = state.ledger().reader().store().clone();
-    // A consistent view would let any client delay the next block for as long as the search takes.
+    // Read the store directly. Holding a consistent view would let any client delay the next block
+    // for as long as the search takes.
     let on_ledger = blocking(move || query::funds(&store, &id, FUNDS_RECORDS_MAX)).await?;
     let on_ledger = on_ledger.map_err(|error| ApiError::internal(&error))?;
 
@@ -331,10 +333,10 @@ fn open_tabs(member: &Member, account: AccountId) -> OpenTabs {
 pub(super) async fn history(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,
-    Params(wanted): Params<HistoryQuery>,
+    Params(params): Params<HistoryQuery>,
 ) -> Result<Json<HistoryPage>, ApiError> {
-    let limit = wanted.limit.unwrap_or(HISTORY_ROWS).min(HISTORY_LIMIT_MAX);
-    let cursor = wanted.cursor.as_deref().map(read_cursor).transpose()?;
+    let limit = params.limit.unwrap_or(HISTORY_ROWS).min(HISTORY_LIMIT_MAX);
+    let cursor = params.cursor.as_deref().map(read_cursor).transpose()?;
     let ledger = state.ledger().clone();
     let page = blocking(move || history_page(&ledger, &id, cursor, limit)).await?;
     Ok(Json(page.map_err(|error| ApiError::internal(&error))?))

@@ -160,9 +160,10 @@ pub(super) async fn history(
 fn query(params: FindParams) -> Result<Query, ApiError> {
     let mut capabilities = Capabilities(0);
     for name in params.capability.split(',').filter(|name| !name.is_empty()) {
-        let known = Capabilities::named(name);
-        let words = "sense, actuate, compute, infer, store, relay, review, run or attached";
-        capabilities = capabilities.union(known.ok_or_else(|| unknown("capability", name, words))?);
+        let capability = Capabilities::named(name);
+        let expected = "sense, actuate, compute, infer, store, relay, review, run or attached";
+        capabilities =
+            capabilities.union(capability.ok_or_else(|| unknown("capability", name, expected))?);
     }
 
     let order = match params.sort.as_deref() {

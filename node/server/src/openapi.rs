@@ -98,7 +98,7 @@ fn request(Described { route, takes, .. }: &Described, context: &mut GenContext)
 
     takes(context, &mut operation);
     for scheme in auth::schemes(route.permission) {
-        scheme.opens(&mut operation);
+        scheme.add_to(&mut operation);
     }
 
     for parameter in operation

@@ -75,12 +75,13 @@ async fn approve(
     ))
 }
 
-/// Holds the lock on approvals, so it must not wait at the gate.
+/// Revokes a plan. This holds the lock on approvals, so it must not wait at the gate.
 async fn revoke(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<PlanRow> {
     Ok(Json(gate::exempt(state.member()?.plans.revoke(id)).await?))
 }
 
-/// Holds one of the owner's slots and the lock on approvals, so it must not wait at the gate.
+/// Starts a run. This holds one of the owner's slots and the lock on approvals, so it must not wait
+/// at the gate.
 async fn run(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -97,7 +98,8 @@ impl From<PlanError> for ApiError {
         match error {
             PlanError::Invalid(detail) => Self::bad_request(detail),
             PlanError::NotFound(detail) => Self::not_found(detail),
-            // The problem type `forbidden` is about hosts and origins.
+            // Do not use the problem type `forbidden`, which is reserved for host and origin
+            // checks.
             PlanError::Forbidden(detail) => Self::refused(detail),
             PlanError::Conflict(detail) => Self::conflict(detail),
             PlanError::Unavailable(detail) => Self::unavailable(detail),

@@ -229,7 +229,7 @@ pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
         }))
 }
 
-/// Lets a client of another version explain why it and this node do not understand each other.
+/// Adds the node's version as the `Server` header, so that a client can report a version mismatch.
 fn with_version(mut response: Response) -> Response {
     response.headers_mut().insert(
         header::SERVER,

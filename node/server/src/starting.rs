@@ -67,7 +67,7 @@ impl Starting {
         self.0.over.cancel();
     }
 
-    fn shown(&self) -> StartingAnswer {
+    fn progress(&self) -> StartingAnswer {
         let step = self.0.step.lock().clone();
         let elapsed_ms = clock::monotonic_us().saturating_sub(self.0.since_us) / 1_000;
         let detail = format!(
@@ -85,7 +85,7 @@ impl Starting {
 }
 
 async fn answer(State(starting): State<Starting>) -> Response {
-    let body = serde_json::to_vec(&starting.shown()).unwrap_or_default();
+    let body = serde_json::to_vec(&starting.progress()).unwrap_or_default();
     let mut response = (StatusCode::SERVICE_UNAVAILABLE, body).into_response();
     response
         .headers_mut()

@@ -103,7 +103,9 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         },
     ) = ledger.disk().seen();
     let alert_inputs = state.alert_inputs();
-    let members = crate::mesh::members::rows(state).unwrap_or_default();
+    let members = crate::mesh::members::rows(state)
+        .inspect_err(|error| tracing::debug!(%error, "failed to read the members for the status"))
+        .unwrap_or_default();
     let usage = state.usage().monthly();
 
     let status = Status {
@@ -111,7 +113,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         chain: context.chain.to_string(),
         genesis: context.genesis,
         kind: ledger.reader().genesis().kind(),
-        // Other fields report an unreadable ledger.
+        // Ignore a read error, because `not_ready` reports an unreadable ledger.
         one_party: ledger
             .reader()
             .read(|view| sole_powers(view, ledger.reader().genesis()))
@@ -198,8 +200,8 @@ fn role(state: &ApiState, is_validator: bool) -> &'static str {
     }
 }
 
-fn sentences(complaints: &[ReportedProblem]) -> Vec<String> {
-    complaints
+fn sentences(problems: &[ReportedProblem]) -> Vec<String> {
+    problems
         .iter()
         .map(|(_, sentence)| sentence.clone())
         .collect()
@@ -225,13 +227,13 @@ fn paths(state: &ApiState, members: &[MemberRow]) -> Paths {
     let peers = state.control().peers();
     let roster = state.ledger().reader().roster();
     let mut paths = Paths {
-        relayed_peers: peers.iter().filter(|it| it.is_relayed()).count(),
+        relayed_peers: peers.iter().filter(|peer| peer.is_relayed()).count(),
         ..Paths::default()
     };
     for member in members {
         match peers
             .iter()
-            .find(|it| Some(it.peer) == roster.peer_of(member.node))
+            .find(|peer| Some(peer.peer) == roster.peer_of(member.node))
         {
             Some(peer) if peer.is_relayed() => paths.relayed_members.push(member.name.clone()),
             Some(_) => paths.direct_members.push(member.name.clone()),

@@ -24,7 +24,7 @@ const LEFT_OUT: &[&str] = &[
     mesh30k_home::store::DIR,
     mesh30k_home::store::MARK_FILE,
     spare::DIR,
-    // True only of the original directory.
+    // Valid only for the original directory.
     "db.new",
     "db_made",
     "lock",
@@ -47,7 +47,8 @@ const LEFT_OUT: &[&str] = &[
     UNUSED_TOKENS_DIR,
 ];
 
-/// Users choose the file names in these directories, so no suffix has a meaning there.
+/// Users choose the file names in these directories, so no file there is left out because of its
+/// name.
 const USER_FOLDERS: [&str; 2] = ["attached/contexts", "plans/folders"];
 
 /// The files of a data directory that belong in a backup.
@@ -59,8 +60,9 @@ pub struct Selection<'a> {
     pub unadopted: BTreeSet<PathBuf>,
 }
 
-/// Returns the file names of the node's own checkpoints that exist only as replicas, as they do
-/// after a restore until the node has caught up. Only those replicas can be decrypted with its key.
+/// Returns the file names of the node's own checkpoints that exist only in the replica directory.
+/// That is the case after a restore, until the node has caught up. They are recognised because only
+/// they can be decrypted with the node's key.
 pub fn unadopted_checkpoints(dir: &Path, identity: &NodeIdentity) -> Result<BTreeSet<PathBuf>> {
     let open = |folder: &str| Checkpoints::open(dir.join(folder), identity.checkpoint_key());
     let own = open(OWN_CHECKPOINT_DIR)?;
@@ -93,24 +95,25 @@ impl Selection<'_> {
             };
 
             let path = entry.path();
-            // The owner may have linked parts of the directory. Deeper links may come from a task.
-            let found = if name.components().count() <= 2 {
+            // Follow links in the top two levels, where the owner may have linked parts of the
+            // directory. Deeper links may come from a task.
+            let metadata = if name.components().count() <= 2 {
                 path.metadata()
             } else {
                 path.symlink_metadata()
             };
 
-            match if_present(found).with_context(listing)? {
+            match if_present(metadata).with_context(listing)? {
                 _ if self.replacements.contains_key(&name) => {}
-                // A backup has each name once, even if the node adopts a checkpoint meanwhile.
+                // Skip a checkpoint that the node has adopted during the backup. `add_unadopted`
+                // adds it, and each name may appear only once.
                 _ if name
                     .strip_prefix(OWN_CHECKPOINT_DIR)
                     .is_ok_and(|agent| self.unadopted.contains(agent)) => {}
-                Some(found) if found.is_file() => archive.add_file(&stored_as, &path)?,
-                // Each node has its own directory of blobs, and the caller adds the one of this
-                // node.
-                Some(found) if found.is_dir() && folder == Path::new("blobs") => {}
-                Some(found) if found.is_dir() => {
+                Some(metadata) if metadata.is_file() => archive.add_file(&stored_as, &path)?,
+                // Skip the directories in `blobs`, one for each node. The caller adds this node's.
+                Some(metadata) if metadata.is_dir() && folder == Path::new("blobs") => {}
+                Some(metadata) if metadata.is_dir() => {
                     archive.add_directory(&stored_as)?;
                     self.add_tree(archive, &name, on_omitted)?;
                 }
@@ -176,8 +179,8 @@ impl Selection<'_> {
             return None;
         }
 
-        // Own checkpoints become replicas. The restored node compares them with other nodes' and
-        // uses the newest.
+        // Store the node's own checkpoints as replicas. The restored node compares them with the
+        // replicas on other nodes, and uses the newest.
         match name.strip_prefix(OWN_CHECKPOINT_DIR) {
             Ok(agent) => Some(Path::new(REPLICA_DIR).join(agent)),
             Err(_) => Some(name.to_owned()),

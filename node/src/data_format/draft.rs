@@ -49,7 +49,8 @@ impl Draft {
     /// `name` is absolute, or the draft cannot be written.
     pub fn replace(&mut self, name: &Path) -> io::Result<PathBuf> {
         let old = self.dir.join(name);
-        // The owner keeps this file elsewhere, so the link stays and its target is replaced.
+        // A link means that the owner keeps this file elsewhere. Keep the link and replace its
+        // target.
         if old.is_symlink() && old.is_file() {
             require_relative(name)?;
         } else {
@@ -66,7 +67,8 @@ impl Draft {
     /// `name` is absolute.
     pub fn remove(&mut self, name: &Path) -> io::Result<()> {
         require_relative(name)?;
-        // With its old mark, a store with fewer writes would look damaged.
+        // Remove the store's mark too. With the old mark, a new store with fewer writes would look
+        // damaged.
         let mark = (name == Path::new(mesh30k_home::store::DIR))
             .then(|| PathBuf::from(mesh30k_home::store::MARK_FILE));
         for name in mark.as_deref().into_iter().chain([name]) {

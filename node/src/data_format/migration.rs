@@ -113,7 +113,8 @@ impl<'a> Migration<'a> {
             return Ok(None);
         }
 
-        // A starting node writes the markers before these, so look in the opposite order.
+        // Check these before the version markers. A starting node writes the markers first, so a
+        // concurrent start cannot look like missing markers.
         let has_run = [spare::DIR, DATABASE_MARKER]
             .iter()
             .any(|name| self.dir.join(name).exists());

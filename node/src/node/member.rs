@@ -134,7 +134,8 @@ pub(super) async fn start_member(
         open_native(config, data, api.address.port()).map_err(NodeError::Native)?;
     let sandbox = open_sandbox(config, data, &resources, &native).map_err(NodeError::Sandbox)?;
 
-    // No job or model may start on a card that another program has filled.
+    // Read the GPU memory first, so that no job or model starts on a card that another program has
+    // filled.
     sandbox
         .pool()
         .set_gpu_memory(&Box::pin(native.gpus().read_memory()).await);
@@ -435,7 +436,7 @@ fn start_arrival(
     host_key: ActiveHostKey,
     harness: Harness,
 ) -> Result<ArrivalHandle, NodeError> {
-    let rules_of = ledger.reader().clone();
+    let reader = ledger.reader().clone();
     Ok(arrival::start(ArrivalParts {
         me: mesh.me(),
         context: ledger.reader().context(),
@@ -446,8 +447,8 @@ fn start_arrival(
         clock: arrival_clock(mesh),
         rules: Arc::new(move || {
             Ok(Rules {
-                operators: rules_of.obeyed_operators()?.keys,
-                ..rules_of.read(Rules::read)?
+                operators: reader.obeyed_operators()?.keys,
+                ..reader.read(Rules::read)?
             })
         }),
         environment,

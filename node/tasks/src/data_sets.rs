@@ -25,23 +25,23 @@ const FILE: &str = "data_sets.json";
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 pub(crate) struct DataSets {
-    places: Mutex<BTreeMap<DirName, Place>>,
-    /// The lock orders the changes.
+    locations: Mutex<BTreeMap<DirName, Location>>,
+    /// The path of the file that stores the data sets. Its lock serialises the changes.
     file: tokio::sync::Mutex<PathBuf>,
-    /// A network file system can hang, so each data set gets one thread. All other paths share the
-    /// key `None`.
+    /// Limits the blocking probes to one thread per data set, because a network file system can
+    /// hang. All other paths share the key `None`.
     probes: KeyedBudget<Option<DirName>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Place {
+struct Location {
     /// The canonical path.
     dir: PathBuf,
-    /// It changes if the file system is unmounted.
+    /// The mount point of `dir`. It changes if the file system is unmounted, which reveals that.
     mount_point: PathBuf,
 }
 
-impl Place {
+impl Location {
     /// Fails unless `dir` is a directory with content. Blocks.
     fn of(dir: &Path) -> io::Result<Self> {
         let dir = dir.canonicalize()?;
@@ -65,29 +65,29 @@ pub fn stored_data_sets(dir: &Path) -> Result<Vec<DataSet>, FileError> {
 /// Removes a data set from the stopped node whose directory of tasks is `dir`.
 pub fn remove_stored_data_set(dir: &Path, name: &DirName) -> Result<(), FileError> {
     let file = dir.join(FILE);
-    let mut places: BTreeMap<DirName, Place> = private_file::load(&file)?;
-    places.remove(name);
-    private_file::save(&file, &places)
+    let mut locations: BTreeMap<DirName, Location> = private_file::load(&file)?;
+    locations.remove(name);
+    private_file::save(&file, &locations)
 }
 
 impl DataSets {
     pub(crate) fn open(dir: &Path) -> Result<Self, FileError> {
         let file = dir.join(FILE);
-        let places = Mutex::new(private_file::load(&file)?);
+        let locations = Mutex::new(private_file::load(&file)?);
         Ok(Self {
-            places,
+            locations,
             file: file.into(),
             probes: KeyedBudget::without_total(1),
         })
     }
 
     pub(crate) fn list(&self) -> Vec<DataSet> {
-        self.places
+        self.locations
             .lock()
             .iter()
-            .map(|(name, place)| DataSet {
+            .map(|(name, location)| DataSet {
                 name: name.clone(),
-                dir: place.dir.clone(),
+                dir: location.dir.clone(),
             })
             .collect()
     }
@@ -105,43 +105,49 @@ impl DataSets {
         };
 
         let check = move || -> Result<_, DataDirError> {
-            let place = Place::of(&dir)?;
+            let location = Location::of(&dir)?;
             let wallets = data_home()
                 .ok()
                 .map(|home| home.canonicalize().unwrap_or(home));
-            let hidden = view.check_data_set(&place.dir, wallets.as_slice())?;
-            Ok((HostLink::read_only(wanted, &place.dir)?, place, hidden))
+            let hidden = view.check_data_set(&location.dir, wallets.as_slice())?;
+            Ok((
+                HostLink::read_only(wanted, &location.dir)?,
+                location,
+                hidden,
+            ))
         };
-        let (link, place, hidden) = blocking(check)
+        let (link, location, hidden) = blocking(check)
             .await
             .map_err(|error| Failure::invalid(error.to_string()))?;
 
         runner.try_data_set(link).await?;
-        self.change(|places| match places.insert(name.clone(), place.clone()) {
-            Some(old) if old.dir != place.dir => Err(Failure::invalid(format!(
-                "{name} already names {}; run `mesh30k node data remove {name}` first",
-                old.dir.display()
-            ))),
-            _ if places.len() > DATA_SETS_MAX => Err(Failure::invalid(format!(
-                "the node has {DATA_SETS_MAX} data sets, which is the limit; remove one"
-            ))),
-            _ => Ok(AddedDataSet {
-                name,
-                dir: place.dir,
-                hidden: hidden
-                    .iter()
-                    .map(|path| path.display().to_string())
-                    .collect(),
-            }),
-        })
+        self.change(
+            |locations| match locations.insert(name.clone(), location.clone()) {
+                Some(old) if old.dir != location.dir => Err(Failure::invalid(format!(
+                    "{name} already names {}; run `mesh30k node data remove {name}` first",
+                    old.dir.display()
+                ))),
+                _ if locations.len() > DATA_SETS_MAX => Err(Failure::invalid(format!(
+                    "the node has {DATA_SETS_MAX} data sets, which is the limit; remove one"
+                ))),
+                _ => Ok(AddedDataSet {
+                    name,
+                    dir: location.dir,
+                    hidden: hidden
+                        .iter()
+                        .map(|path| path.display().to_string())
+                        .collect(),
+                }),
+            },
+        )
         .await
     }
 
     pub(crate) async fn remove(&self, name: DirName) -> Result<DataSet, Failure> {
-        self.change(|places| match places.remove(&name) {
-            Some(place) => Ok(DataSet {
+        self.change(|locations| match locations.remove(&name) {
+            Some(location) => Ok(DataSet {
                 name,
-                dir: place.dir,
+                dir: location.dir,
             }),
             None => Err(Failure::not_found(format!(
                 "this node has no data set {name}; see `mesh30k node data list`"
@@ -152,14 +158,15 @@ impl DataSets {
 
     async fn change<T>(
         &self,
-        edit: impl FnOnce(&mut BTreeMap<DirName, Place>) -> Result<T, Failure>,
+        edit: impl FnOnce(&mut BTreeMap<DirName, Location>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let file = self.file.lock().await;
-        let mut places = self.places.lock().clone();
-        let changed = edit(&mut places)?;
+        let mut locations = self.locations.lock().clone();
+        let changed = edit(&mut locations)?;
         let path = file.clone();
-        let saved = blocking(move || private_file::save(&path, &places).map(|()| places)).await;
-        *self.places.lock() = saved.map_err(|error| Failure::internal(error.to_string()))?;
+        let saved =
+            blocking(move || private_file::save(&path, &locations).map(|()| locations)).await;
+        *self.locations.lock() = saved.map_err(|error| Failure::internal(error.to_string()))?;
         Ok(changed)
     }
 
@@ -167,7 +174,7 @@ impl DataSets {
     pub(crate) fn check_offered(&self, wanted: &[HostDir]) -> Result<(), Failure> {
         wanted
             .iter()
-            .try_for_each(|dir| self.place(&dir.name).map(drop))
+            .try_for_each(|dir| self.location(&dir.name).map(drop))
     }
 
     /// Returns a link to each data set. The refusal is `Declined` if one is not here.
@@ -211,8 +218,8 @@ impl DataSets {
         .await
     }
 
-    fn place(&self, name: &DirName) -> Result<Place, Failure> {
-        self.places.lock().get(name).cloned().ok_or_else(|| {
+    fn location(&self, name: &DirName) -> Result<Location, Failure> {
+        self.locations.lock().get(name).cloned().ok_or_else(|| {
             Failure::declined(format!(
                 "the host has no data set {name}; see `mesh30k node data list`, or offer it on a \
                  host with `mesh30k node data add {name} DIR`"
@@ -222,12 +229,16 @@ impl DataSets {
 
     async fn link(&self, wanted: HostDir) -> Result<HostLink, Failure> {
         let name = wanted.name.clone();
-        let place = self.place(&name)?;
-        // The comparison also notices a link that someone has put in place of the directory.
+        let location = self.location(&name)?;
+        // Comparing the canonical path also detects a directory that was replaced by a symbolic
+        // link.
         let link = move || {
             HostLink::read_only(
                 wanted,
-                &Place::of(&place.dir).ok().filter(|now| *now == place)?.dir,
+                &Location::of(&location.dir)
+                    .ok()
+                    .filter(|now| *now == location)?
+                    .dir,
             )
             .ok()
         };
@@ -246,11 +257,11 @@ impl DataSets {
         key: Option<DirName>,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let in_turn = async {
-            let turn = self.probes.of(key).acquire(1).await;
-            blocking(move || (read(), turn)).await.0
+        let probe = async {
+            let permit = self.probes.of(key).acquire(1).await;
+            blocking(move || (read(), permit)).await.0
         };
-        let answer = timeout(PROBE_TIMEOUT, in_turn).await;
+        let answer = timeout(PROBE_TIMEOUT, probe).await;
         answer.map_err(|_| {
             Failure::unavailable("the file system with the host's data does not answer")
         })

@@ -14,7 +14,8 @@ use crate::services::Services;
 const APPARMOR_PROFILE: &str =
     "abi <abi/4.0>, profile bwrap /usr/bin/bwrap flags=(unconfined) { userns, }";
 
-/// Examines this machine. What it lacks is a warning only if other nodes may send native jobs.
+/// Checks this machine's support for native jobs. A missing feature is a warning only if other
+/// nodes may send native jobs.
 pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>, StateError> {
     let settings = &services.native_settings;
     let members = services
@@ -47,7 +48,7 @@ pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>,
     ])
 }
 
-/// `members` is empty on a public network.
+/// Reports who may run native jobs here. `members` is empty on a public network.
 fn consent(settings: &NativeSettings, members: &[&str]) -> Finding {
     let has_members = !members.is_empty();
     let command = "mesh30k node config set native.allow";
@@ -132,7 +133,7 @@ fn confinement(
     }
 }
 
-/// The owner may use a GPU for something else, so that is never a warning.
+/// Lists the GPUs. A busy GPU is never a warning, because the owner may use it for something else.
 fn gpus(cards: &[(&str, GpuState)]) -> Finding {
     if cards.is_empty() {
         return Severity::Ok.of(Kind::Gpus, "none with an NVIDIA or AMD driver");
@@ -165,7 +166,8 @@ fn gpus(cards: &[(&str, GpuState)]) -> Finding {
     }
 }
 
-/// Environments are optional, so a missing tool is never a warning.
+/// Reports the missing package managers. That is never a warning, because environments are
+/// optional.
 fn tools(missing: &[&str]) -> Finding {
     if missing.is_empty() {
         return Severity::Ok.of(Kind::Environments, "micromamba and uv are installed");

@@ -60,7 +60,7 @@ use crate::data_sets::DataSets;
 use crate::meter::{EnergyMeter, with_machine_usage};
 use crate::services::{Services, blocking};
 
-/// Delay before a check tries again to enter a full sandbox queue.
+/// Delay before the check of a receipt tries again to enter a full sandbox queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The scheduling priority of checks and of loaded models.
@@ -88,7 +88,7 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// This node's owner, without a reservation.
+    /// The origin of a job from this node's owner, without a reservation.
     pub(crate) const OWN: Self = Self {
         is_foreign: false,
         priority: DEFAULT_PRIORITY,
@@ -98,7 +98,7 @@ impl Origin {
         is_held: false,
     };
 
-    /// Returns another node's owner, without a reservation.
+    /// Returns the origin of a job from another node's owner, without a reservation.
     pub(crate) const fn foreign(priority: SchedulingPriority) -> Self {
         Self {
             is_foreign: true,
@@ -119,8 +119,9 @@ pub(crate) struct RunOptions {
     pub(crate) gate: StartGate,
     /// True if the requester can move the run elsewhere while it is queued.
     pub(crate) is_withdrawable: bool,
-    /// The checkpoint from which a native job continues, and the place for its new ones.
+    /// The checkpoint from which a native job continues.
     pub(crate) resume: Option<Checkpoint>,
+    /// Receives the job's new checkpoints.
     pub(crate) checkpoints: watch::Sender<RunCheckpoints>,
 }
 
@@ -130,9 +131,10 @@ pub(crate) struct Inputs {
     /// The node that requested the work.
     requester: NodeId,
     files: Vec<Lease>,
-    /// The parts of a task share these.
+    /// The leased directories, which the parts of a task share.
     trees: Vec<Arc<LeasedTree>>,
-    /// The budget for the listings that the run will read. Only fetched inputs have it.
+    /// The permit for the memory of the listings that the run will read. Only fetched inputs have
+    /// one.
     listings: Option<Arc<BudgetPermit>>,
 }
 
@@ -170,7 +172,7 @@ pub struct Executor {
 }
 
 impl Finished {
-    /// Returns a stopped run of which nothing else is known.
+    /// Returns the result of a stopped run that has no output and no measurements.
     pub(crate) fn stopped() -> Self {
         Self {
             output: Archive::Small(mesh30k_types::output::archive(Exit::Stopped, b"", b"")),
@@ -458,7 +460,8 @@ impl Executor {
     ) -> Result<Finished, Failure> {
         let _claimed = self.claim(inputs.requester, options.origin.reservation);
 
-        // An at-most-once run cannot wait, and its effects may matter more than its output.
+        // An at-most-once run skips the disk check: it cannot be retried later, and its side
+        // effects may matter more than its output.
         if !options.chain.at_most_once {
             self.check_disk()?;
         }
@@ -472,8 +475,9 @@ impl Executor {
         let mut run = Box::pin(async {
             match work {
                 Work::Job(job) => {
-                    // A token's job holds its listings while it is queued. With a reservation, the
-                    // cores bound them.
+                    // A job of another node or a token holds its listings in memory while it is
+                    // queued, so it needs a permit. With a reservation, the number of cores bounds
+                    // that memory.
                     let is_limited =
                         options.origin.is_foreign || !options.chain.caller.has_owner_rights();
                     let _permit = if is_limited && options.origin.reservation.is_none() {
@@ -517,7 +521,8 @@ impl Executor {
             if matches!(work, Work::Native(_)) && gate.has_started() {
                 gate.stop();
                 let finished = (&mut run).await;
-                // The result keeps the last checkpoint here until the requester has it.
+                // Return a result, because it keeps the last checkpoint on this host until the
+                // requester has copied it.
                 if work.checkpoint_policy().is_some() {
                     return finished;
                 }

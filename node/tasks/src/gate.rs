@@ -23,7 +23,7 @@ use tokio::task::JoinError;
 
 /// Maximum number of requests of one caller that work at once.
 pub const CALLER_PERMITS: usize = 4;
-/// The same for all callers together.
+/// Maximum number of requests of all callers that work at once.
 pub const TOTAL_PERMITS: usize = 16;
 
 tokio::task_local! {
@@ -44,7 +44,7 @@ struct Request {
     /// All concurrent work of a request shares one ticket, so the request never waits for itself.
     latest: Option<WeakShared<Acquisition>>,
     /// Holds the permit until the handler next waits.
-    kept: Option<Ticket>,
+    held_ticket: Option<Ticket>,
 }
 
 impl Default for Gate {
@@ -93,7 +93,7 @@ pub fn spawn_blocking<T: Send + 'static>(
     async move {
         let ticket = acquire().await;
         let (result, ticket) = supervise::spawn_blocking(name, move || (work(), ticket)).await?;
-        keep(ticket);
+        hold_until_next_wait(ticket);
         Ok(result)
     }
 }
@@ -101,11 +101,11 @@ pub fn spawn_blocking<T: Send + 'static>(
 /// Takes the request's permit until the handler next waits. Use it to build a large result without
 /// a blocking thread.
 pub async fn enter() {
-    keep(acquire().await);
+    hold_until_next_wait(acquire().await);
 }
 
-fn keep(ticket: Option<Ticket>) {
-    with_request(|request| request.kept = ticket);
+fn hold_until_next_wait(ticket: Option<Ticket>) {
+    with_request(|request| request.held_ticket = ticket);
 }
 
 /// Makes `work` count against the current request's caller, even if it runs in another task.
@@ -128,7 +128,7 @@ fn run<F: Future>(allowance: Option<Allowance>, work: F) -> impl Future<Output =
     let polled = poll_fn(move |context| {
         let poll = work.as_mut().poll(context);
         if poll.is_pending() {
-            with_request(|request| request.kept = None);
+            with_request(|request| request.held_ticket = None);
         }
         poll
     });
@@ -137,7 +137,7 @@ fn run<F: Future>(allowance: Option<Allowance>, work: F) -> impl Future<Output =
             RefCell::new(Request {
                 allowance,
                 latest: None,
-                kept: None,
+                held_ticket: None,
             })
         }),
         polled,

@@ -51,8 +51,8 @@ use crate::verifier::Verifier;
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
 pub(crate) const REQUESTS_MAX: usize = 512;
-/// The same in a private mesh, where every member may have a long poll open for each of its
-/// reservations.
+/// Replaces [`REQUESTS_MAX`] in a private mesh, where every member may have a long poll open for
+/// each of its reservations.
 pub(crate) const PRIVATE_REQUESTS_MAX: usize = 4_096;
 /// Maximum number of starting jobs that wait until their tunnels are served.
 const DIALING_BACKLOG: usize = 16;
@@ -214,7 +214,8 @@ impl TaskHandle {
         self.tasks.cancel_of_revoked_tokens().await
     }
 
-    /// Does the same for the tasks of all dashboard logins.
+    /// Cancels the unfinished tasks of all dashboard logins without a grace period, and returns
+    /// their ids.
     ///
     /// # Errors
     /// Fails if a journal cannot be written.
@@ -417,16 +418,20 @@ impl TaskHandle {
     /// Returns `None` if the job cannot be fetched with a ticket of `reporter`, fails, or is too
     /// large to check.
     pub async fn re_execute(&self, reporter: NodeId, work: Work) -> Option<Hash> {
-        let ticket = decode(&work.ticket, MESSAGE_BYTES_MAX).ok()?;
-        Some(
-            self.verifier
-                .run(reporter, work.job, &ticket, u64::MAX)
-                .await
-                .ok()??
-                .output
-                .blob()
-                .hash,
-        )
+        let ticket = decode(&work.ticket, MESSAGE_BYTES_MAX)
+            .inspect_err(
+                |error| tracing::debug!(%reporter, %error, "a conflict has an invalid ticket"),
+            )
+            .ok()?;
+        let finished = self
+            .verifier
+            .run(reporter, work.job, &ticket, u64::MAX)
+            .await
+            .inspect_err(
+                |error| tracing::debug!(%reporter, %error, "cannot run the job of a conflict"),
+            )
+            .ok()??;
+        Some(finished.output.blob().hash)
     }
 
     async fn serve(&self, inbox: &mut Inbox) {
@@ -435,7 +440,7 @@ impl TaskHandle {
         } else {
             REQUESTS_MAX
         };
-        let places = Arc::new(Semaphore::new(requests_max));
+        let request_slots = Arc::new(Semaphore::new(requests_max));
 
         while let Some(Some(mut inbound)) = self
             .services
@@ -451,10 +456,10 @@ impl TaskHandle {
                 .admit(&access::TASK.quota)
                 .map_err(|error| error.to_string())
                 .and_then(|permit| {
-                    let place = Arc::clone(&places).try_acquire_owned();
+                    let slot = Arc::clone(&request_slots).try_acquire_owned();
                     Ok((
                         permit,
-                        place.map_err(|_| {
+                        slot.map_err(|_| {
                             format!("{requests_max} requests are already in progress")
                         })?,
                     ))
@@ -605,7 +610,7 @@ impl TaskHandle {
     }
 }
 
-/// A refusal has the same encoding for every type of answer.
+/// Encodes a refusal. It has the same encoding for every type of answer.
 fn refuse(refusal: Failure) -> Bytes {
     encode(&Err::<(), _>(refusal)).into()
 }

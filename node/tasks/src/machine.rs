@@ -19,9 +19,9 @@ use crate::executor::{Executor, ModelLimits, ModelNeeds, ModelReservation};
 use crate::host::Host;
 use crate::services::blocking;
 
-/// How long a node that is stopping waits for its jobs' checkpoints, and then for their requesters
-/// to copy them.
+/// How long a stopping node waits for its jobs to save their checkpoints.
 const SAVE_WAIT: Duration = Duration::from_secs(240);
+/// How long it then waits for the requesters to copy those checkpoints.
 const COPY_WAIT: Duration = Duration::from_secs(20);
 const POLL_EVERY: Duration = Duration::from_millis(100);
 

@@ -229,16 +229,21 @@ impl Services {
         (host, reading): (NodeId, Option<u64>),
         payer: &AccountId,
     ) -> Option<Footprint> {
-        let power = self.power(&self.node(host)?, reading).ok()?;
-        self.ledger.reader().read(|state| {
-            let region = query::baseline_region(state, payer).ok()?;
-            Some(Footprint::new(
-                energy_mj,
-                power,
-                region,
-                &query::regions(state).ok()?,
-            ))
-        })
+        let host = self.node(host)?;
+        let footprint = self.power(&host, reading).and_then(|power| {
+            self.ledger.reader().read(|state| {
+                let region = query::baseline_region(state, payer)?;
+                Ok(Footprint::new(
+                    energy_mj,
+                    power,
+                    region,
+                    &query::regions(state)?,
+                ))
+            })
+        });
+        footprint
+            .inspect_err(|error| tracing::debug!(%error, "cannot estimate a footprint"))
+            .ok()
     }
 }
 

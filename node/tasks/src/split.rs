@@ -17,7 +17,7 @@ use mesh30k_types::json::parse_untrusted;
 /// The most bytes that are read past the part size to complete a record. It also limits a CSV
 /// header.
 const RECORD_BYTES_MAX: usize = 16 << 20;
-/// The same for FASTA, where a record can be a whole chromosome.
+/// Replaces [`RECORD_BYTES_MAX`] for FASTA, where a record can be a whole chromosome.
 const FASTA_RECORD_BYTES_MAX: usize = 1 << 30;
 /// Number of bytes from which the input's format is recognised.
 const HEAD_BYTES: u64 = 64 << 10;

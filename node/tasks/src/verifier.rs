@@ -29,7 +29,7 @@ pub(crate) const FUEL_MARGIN: u64 = 1_000_000_000;
 pub(crate) struct Verifier {
     services: Arc<Services>,
     executor: Arc<Executor>,
-    turn: Mutex<()>,
+    running: Mutex<()>,
 }
 
 impl Verifier {
@@ -37,7 +37,7 @@ impl Verifier {
         Self {
             services,
             executor,
-            turn: Mutex::const_new(()),
+            running: Mutex::const_new(()),
         }
     }
 
@@ -110,7 +110,8 @@ impl Verifier {
         fuel_max: u64,
     ) -> Result<Option<Finished<Lease>>, Failure> {
         check_owner(ticket, sender)?;
-        // On a public network, checks are a duty: a proof needs a quorum of the validators.
+        // Only a private mesh lets the owner refuse a check. On a public network it is a duty,
+        // because a proof needs a quorum of the validators.
         if self.services.kind().trusts_reports() && sender != self.services.me() {
             check_offer(&self.services.resources.latest().offer)?;
             self.executor.check_not_draining()?;
@@ -133,7 +134,7 @@ impl Verifier {
                 .executor
                 .fetch_for_check(&Work::Job(job.clone()), ticket)
                 .await?;
-            let _turn = self.turn.lock().await;
+            let _running = self.running.lock().await;
             let origin = Origin::foreign(DEFAULT_PRIORITY);
             self.executor
                 .rerun(

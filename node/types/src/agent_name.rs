@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum length of an agent name, in bytes.
 pub const NAME_BYTES_MAX: usize = 32;
-/// A member's token has this name, followed by the member's node id. A member's own name may be
-/// reused, but its id is not.
+/// The name of a member's token is this prefix followed by the member's node id, as in `node:7`.
+/// The id is used because a member's name may be reused.
 const MEMBER_PREFIX: &str = "node:";
 
 /// An agent name that is safe to use in a URL and to print on a terminal. It is unique on its node.

@@ -211,7 +211,9 @@ impl Tree {
                 return Err(TreeError::LinkTarget(path.to_owned()));
             }
 
-            files.extend((entry != TreeEntry::Directory).then_some(path));
+            if entry != TreeEntry::Directory {
+                files.push(path);
+            }
             previous = path;
         }
 

@@ -93,8 +93,9 @@ impl Caller {
         self.kind().has_owner_rights()
     }
 
-    /// Returns whether the caller may use any agents and models through this node. They would take
-    /// another member for this node, so it could bypass their allowlists.
+    /// Returns whether the caller may use any agents and models through this node. Another member
+    /// may not: the agents would see this node as the caller, so the member could bypass their
+    /// allowlists.
     pub const fn may_call_agents(self) -> bool {
         match self {
             Self::Owner | Self::Login | Self::Token(_) => true,

@@ -64,8 +64,8 @@ pub struct CheckpointPolicy {
 )]
 pub struct Checkpoint {
     pub tree: BlobRef,
-    /// The run time that has led to it, including that of earlier runs. Of two checkpoints, the
-    /// higher one wins.
+    /// The total run time up to this checkpoint, including that of earlier runs. Of two
+    /// checkpoints, the one with more progress wins.
     pub progress_ms: u64,
     /// False if its host has only guessed that the program's save was complete.
     pub is_confirmed: bool,

@@ -90,8 +90,8 @@ impl<T: OperatorCommand> SignedCommand<T> {
         if !operators.contains(&self.operator) {
             return Err(OperatorCommandError::NoOperator(self.operator));
         }
-        let holds = verify(&self.operator, self.id(chain).as_bytes(), &self.signature);
-        if holds {
+        let is_valid = verify(&self.operator, self.id(chain).as_bytes(), &self.signature);
+        if is_valid {
             Ok(())
         } else {
             Err(OperatorCommandError::BadSignature)

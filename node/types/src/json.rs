@@ -11,14 +11,15 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Error, Result};
 
 const RESERVED_KEY: &str = "$serde_json::private::RawValue";
-/// Its longest spelling, with quotes and with every character escaped.
+/// The length of the reserved key's longest spelling, with quotes and with every character escaped.
 const RESERVED_KEY_BYTES_MAX: usize = 6 * RESERVED_KEY.len() + 2;
-/// The estimated memory of a parsed value, and of an array and an object with their first value,
-/// without any text.
+/// The estimated memory of a parsed value. The next two constants are for an array and an object,
+/// each with its first value. Strings are not included.
 const VALUE_BYTES: usize = 64;
 const ARRAY_BYTES: usize = 160;
 const OBJECT_BYTES: usize = 700;
-/// It admits a batch of 2,048 embeddings with 3,072 dimensions.
+/// Maximum estimated memory of a parsed document. It allows a batch of 2,048 embeddings with 3,072
+/// dimensions.
 const PARSED_BYTES_MAX: usize = 512 << 20;
 const ERROR_BYTES_MAX: usize = 2_000;
 

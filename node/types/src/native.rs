@@ -23,8 +23,8 @@ use crate::job::{JobError, Mount, check_invocation};
 pub const ENVIRONMENT_BYTES_MAX: u64 = 4 << 20;
 /// Maximum number of layers in a container image. Docker allows 127.
 pub const LAYERS_MAX: usize = 256;
-/// Maximum size of the listing of an image's layers, in bytes. It is so small that no memory budget
-/// counts it.
+/// Maximum size of the listing of an image's layers, in bytes. That is small enough to need no
+/// memory budget.
 const LAYER_LISTING_BYTES_MAX: u64 = 64 * LAYERS_MAX as u64;
 /// Maximum size of the listing of an environment's wheels, in bytes. That is about 1,000 wheels.
 const WHEEL_LISTING_BYTES_MAX: u64 = 64 << 10;

@@ -1,8 +1,9 @@
 //! The rule for file names that another machine has chosen.
 //!
-//! Test runners, build tools and git find code in a project by themselves. No list of their habits
-//! can be complete, so this is an allow list: a file keeps its name only if its type is data. Any
-//! other file, and any hidden directory, gets the suffix [`UNTRUSTED`].
+//! Test runners, build tools and git discover and run files in a project automatically, such as
+//! `conftest.py` or `.git/hooks`. No deny list of such names can be complete, so this is an allow
+//! list: a file keeps its name only if its type is data. Any other file, and any hidden directory,
+//! gets the suffix [`UNTRUSTED`].
 //!
 //! Everything that saves a host's files where the user works applies [`safe_path`]: the command
 //! line, which also writes for Snakemake, plans and the MCP server.
@@ -78,7 +79,8 @@ pub fn is_data(name: &str) -> bool {
     }
 }
 
-/// `is_allowed` gets each name, and whether it is that of the file.
+/// Adds [`UNTRUSTED`] to each name in `path` that `is_allowed` rejects. `is_allowed` gets the name,
+/// and whether it is the last one in the path.
 fn rename(path: &str, known: &str, is_allowed: fn(&str, bool) -> bool) -> String {
     let mut names = path.split('/').peekable();
     let mut renamed = Vec::new();

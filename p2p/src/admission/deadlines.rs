@@ -20,16 +20,17 @@ const ADMISSION_GRACE: Duration = Duration::from_secs(5);
 const REMOVAL_GRACE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-struct Watched {
+struct ConnectionDeadline {
     peer: PeerId,
     is_guest: bool,
+    /// Whether the peer has opened a lane for guests, for example to ask for admission.
     has_applied: bool,
     close_at: Option<Instant>,
 }
 
 /// The deadlines of all connections.
 #[derive(Debug, Default)]
-pub(crate) struct Deadlines(BTreeMap<ConnectionId, Watched>);
+pub(crate) struct Deadlines(BTreeMap<ConnectionId, ConnectionDeadline>);
 
 impl Deadlines {
     /// Records a connection. `guest_until` is `None` for a member's connection.
@@ -42,7 +43,7 @@ impl Deadlines {
         let is_guest = guest_until.is_some();
         self.0.insert(
             id,
-            Watched {
+            ConnectionDeadline {
                 peer,
                 is_guest,
                 has_applied: false,
@@ -57,34 +58,38 @@ impl Deadlines {
 
     /// Records that a peer has opened a lane for guests.
     pub(crate) fn applied(&mut self, peer: PeerId) {
-        for one in self.0.values_mut().filter(|one| one.peer == peer) {
-            one.has_applied = true;
+        for connection in self
+            .0
+            .values_mut()
+            .filter(|connection| connection.peer == peer)
+        {
+            connection.has_applied = true;
         }
     }
 
     /// Schedules the end of each connection whose peer has changed between guest and member.
     pub(crate) fn reclassify(&mut self, now: Instant, is_guest: impl Fn(&PeerId) -> bool) {
-        for one in self
+        for connection in self
             .0
             .values_mut()
-            .filter(|one| one.is_guest != is_guest(&one.peer))
+            .filter(|connection| connection.is_guest != is_guest(&connection.peer))
         {
-            let at = match (one.is_guest, one.has_applied) {
+            let at = match (connection.is_guest, connection.has_applied) {
                 (true, true) => now + ADMISSION_GRACE,
                 (true, false) => now,
                 (false, _) => now + REMOVAL_GRACE,
             };
-            one.close_at = Some(one.close_at.map_or(at, |earlier| earlier.min(at)));
+            connection.close_at = Some(connection.close_at.map_or(at, |earlier| earlier.min(at)));
         }
     }
 
     /// Removes and returns the connections to close.
     pub(crate) fn due(&mut self, now: Instant) -> Vec<ConnectionId> {
         let mut due = Vec::new();
-        for (id, one) in &self.0 {
-            if one.close_at.is_some_and(|at| at <= now) {
-                let _span = peer_span(&one.peer).entered();
-                if one.is_guest {
+        for (id, connection) in &self.0 {
+            if connection.close_at.is_some_and(|at| at <= now) {
+                let _span = peer_span(&connection.peer).entered();
+                if connection.is_guest {
                     tracing::debug!(
                         "closing guest connection: its time is over, or the peer has become a \
                          member"
@@ -102,7 +107,10 @@ impl Deadlines {
     }
 
     pub(crate) fn next_wakeup(&self) -> Option<Instant> {
-        self.0.values().filter_map(|one| one.close_at).min()
+        self.0
+            .values()
+            .filter_map(|connection| connection.close_at)
+            .min()
     }
 }
 

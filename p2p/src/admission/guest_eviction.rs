@@ -1,8 +1,8 @@
 //! Connection eviction for the guests of a private mesh.
 //!
 //! An applicant looks like any other guest until it has sent its invitation. If a full pool refused
-//! new connections, strangers could block admissions by staying connected. So a new guest replaces
-//! one of the most crowded prefix.
+//! new connections, strangers could block admissions by staying connected. A new guest therefore
+//! evicts a guest from the address prefix with the most connections.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use libp2p::swarm::ConnectionId;
 
 use crate::peers::address_prefix::AddressPrefix;
 
-/// Time for which a guest is safe from its own prefix, so that many applicants of one network do
-/// not evict each other.
+/// Minimum age at which a guest can be evicted by a newcomer from its own prefix. It keeps many
+/// applicants from one network from evicting each other.
 const STAY_MIN: Duration = Duration::from_secs(5);
 
 /// A guest's inbound connection.
@@ -23,18 +23,18 @@ pub(crate) struct Guest {
 
 /// Returns the connection that a new guest from `prefix` replaces, if any.
 pub(crate) fn victim(guests: &[Guest], prefix: AddressPrefix) -> Option<ConnectionId> {
-    let crowd =
+    let prefix_count =
         |prefix: AddressPrefix| guests.iter().filter(|guest| guest.prefix == prefix).count();
     let must_yield = |guest: &&Guest| {
         if guest.prefix == prefix {
             guest.age >= STAY_MIN
         } else {
-            crowd(guest.prefix) > crowd(prefix)
+            prefix_count(guest.prefix) > prefix_count(prefix)
         }
     };
     guests
         .iter()
         .filter(must_yield)
-        .max_by_key(|guest| (crowd(guest.prefix), guest.age))
+        .max_by_key(|guest| (prefix_count(guest.prefix), guest.age))
         .map(|guest| guest.id)
 }

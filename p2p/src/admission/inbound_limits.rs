@@ -79,11 +79,12 @@ struct InboundSlots {
     handshakes: HashMap<ConnectionId, (PeerClass, AddressPrefix)>,
     /// Start of the current one-minute rate-limit window.
     minute: Option<Instant>,
+    /// Number of handshakes in the current window, per pool and prefix.
     of_minute: HashMap<(PeerClass, AddressPrefix), usize>,
     connections: HashMap<ConnectionId, (PeerId, AddressPrefix)>,
     /// When each of `connections` was established. Only a private mesh records this.
     established: HashMap<ConnectionId, Instant>,
-    /// The connections that have lost their place, and must be closed.
+    /// The connections that were evicted and must be closed.
     evicted: Vec<(PeerId, ConnectionId)>,
     /// The connections of assigned ordinary nodes, and their pool.
     assigned: HashMap<ConnectionId, Remote>,
@@ -140,10 +141,10 @@ impl InboundSlots {
     fn begin(
         &mut self,
         id: ConnectionId,
-        kept_for: PeerClass,
+        pool_class: PeerClass,
         prefix: AddressPrefix,
     ) -> Result<(), NoSlot> {
-        let (at_once_max, in_minute_max) = match (is_limited_prefix(prefix), kept_for) {
+        let (at_once_max, in_minute_max) = match (is_limited_prefix(prefix), pool_class) {
             (false, _) => (usize::MAX, LOCAL_HANDSHAKES_PER_MINUTE),
             // Allow only one concurrent handshake per prefix from this pool. An attacker can
             // register many nodes cheaply, but cannot get many address prefixes.
@@ -154,13 +155,13 @@ impl InboundSlots {
             ),
         };
 
-        let alike = || {
+        let in_pool = || {
             self.handshakes
                 .values()
-                .filter(|(class, _)| *class == kept_for)
+                .filter(|(class, _)| *class == pool_class)
         };
-        if alike().count() >= self.handshakes_max
-            || alike().filter(|(_, of)| *of == prefix).count() >= at_once_max
+        if in_pool().count() >= self.handshakes_max
+            || in_pool().filter(|(_, other)| *other == prefix).count() >= at_once_max
         {
             tracing::debug!(
                 ?prefix,
@@ -171,7 +172,7 @@ impl InboundSlots {
             return Err(NoSlot::Handshakes);
         }
 
-        let in_minute = self.of_minute.entry((kept_for, prefix)).or_default();
+        let in_minute = self.of_minute.entry((pool_class, prefix)).or_default();
         if *in_minute >= in_minute_max {
             tracing::debug!(
                 ?prefix,
@@ -182,7 +183,7 @@ impl InboundSlots {
         }
 
         *in_minute = in_minute.saturating_add(1);
-        self.handshakes.insert(id, (kept_for, prefix));
+        self.handshakes.insert(id, (pool_class, prefix));
         Ok(())
     }
 
@@ -216,8 +217,8 @@ impl InboundSlots {
         Ok(())
     }
 
-    /// Admits an established connection on a public network. If there is no room, it may evict one
-    /// of a crowded prefix.
+    /// Admits an established connection on a public network. If there is no room, it may evict a
+    /// connection from an address prefix that has many.
     fn on_public_connection(
         &mut self,
         id: ConnectionId,

@@ -38,8 +38,8 @@ impl KnownHosts {
 
     /// Returns the highest current class of any peer known at this address.
     pub(crate) fn class(&self, host: IpAddr, classifier: &PeerClassifier) -> PeerClass {
-        let there = self.0.iter().filter(|(_, hosts)| hosts.contains(&host));
-        there
+        let peers_at_host = self.0.iter().filter(|(_, hosts)| hosts.contains(&host));
+        peers_at_host
             .map(|(peer, _)| classifier.of(peer))
             .max()
             .unwrap_or_default()

@@ -1,8 +1,8 @@
 //! A behaviour wrapper that offers its protocols only to the members of a private mesh.
 //!
-//! A guest's connection gets a handler without protocols, and the inner behaviour never hears of
-//! that connection. The choice is made once per connection, so the swarm task closes a connection
-//! whose peer changes sides.
+//! A guest's connection gets a handler without protocols, and the inner behaviour never sees that
+//! connection. The choice is made once per connection, so the swarm task closes a connection whose
+//! peer changes between guest and member.
 
 use std::collections::HashMap;
 use std::task::{Context, Poll, ready};
@@ -64,7 +64,7 @@ impl<B: NetworkBehaviour> MembersOnly<B> {
     fn others(&self, peer: PeerId, id: ConnectionId) -> usize {
         self.served
             .iter()
-            .filter(|(other, of)| **of == peer && **other != id)
+            .filter(|(other, owner)| **owner == peer && **other != id)
             .count()
     }
 }
@@ -120,7 +120,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
     }
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
-        let shown = match event {
+        let inner_event = match event {
             FromSwarm::ConnectionEstablished(opened) => {
                 if !self.serves(opened.connection_id) {
                     return;
@@ -145,7 +145,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
             _ => event,
         };
 
-        self.inner.on_swarm_event(shown);
+        self.inner.on_swarm_event(inner_event);
     }
 
     fn on_connection_handler_event(
@@ -166,8 +166,8 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
     ) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
         loop {
             match ready!(self.inner.poll(cx)) {
-                // A relay may use other relays. It would otherwise advertise its circuit addresses
-                // as relay addresses.
+                // Drop this event. A relay may itself listen through other relays, and would
+                // otherwise advertise those circuit addresses as its own relay addresses.
                 ToSwarm::ExternalAddrConfirmed(_) => {}
                 ToSwarm::NotifyHandler {
                     peer_id,
@@ -188,7 +188,7 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
                         NotifyHandler::Any => self
                             .served
                             .iter()
-                            .filter(|(_, of)| **of == peer_id)
+                            .filter(|(_, owner)| **owner == peer_id)
                             .map(|(id, _)| *id)
                             .max(),
                     };

@@ -13,8 +13,9 @@ use crate::peers::address_prefix::AddressPrefix;
 use crate::peers::remote::{PeerClass, Remote};
 use crate::shares::Pool;
 
-/// Gives `newcomer` the place in `pool` of the newest connection of the most crowded prefix.
-/// Removes that connection from `held`, and returns it for the caller to close.
+/// Gives `newcomer` a slot in `pool` by evicting the newest connection of the address prefix with
+/// the most connections. Removes that connection from `held`, and returns it for the caller to
+/// close.
 ///
 /// The victim's prefix must have at least two connections more than the newcomer's, so it cannot
 /// take the place back. Validators are never evicted.
@@ -40,8 +41,8 @@ pub(crate) fn replace_crowded(
     victims.retain(|(_, remote)| crowd_of(remote) >= crowd_min);
     victims.sort_by_cached_key(|(id, remote)| Reverse((crowd_of(remote), *id)));
 
-    // The first victim's place may be of no use, for example if only the share of unregistered
-    // peers is exhausted.
+    // Try the victims in turn. Freeing a slot may not help, for example if the newcomer needs the
+    // share of unregistered peers and the victim is registered.
     for (id, victim) in victims {
         pool.give_back(&victim, 1);
         if pool.take(newcomer, 1) {

@@ -18,7 +18,7 @@ const TRUNCATION_GRACE: Duration = Duration::from_secs(1);
 const MAX_PEERS: usize = 1024;
 
 #[derive(Clone, Copy, Debug)]
-struct Record {
+struct StrikeCount {
     strikes: u32,
     since: Instant,
 }
@@ -27,7 +27,7 @@ struct Record {
 #[derive(Debug)]
 pub(crate) struct Strikes {
     refusal: Duration,
-    records: BTreeMap<PeerId, Record>,
+    records: BTreeMap<PeerId, StrikeCount>,
     refused_until: BTreeMap<PeerId, Instant>,
     under_review: BTreeMap<PeerId, Instant>,
 }
@@ -55,7 +55,7 @@ impl Strikes {
         {
             self.records.remove(&oldest);
         }
-        let record = self.records.entry(peer).or_insert(Record {
+        let record = self.records.entry(peer).or_insert(StrikeCount {
             strikes: 0,
             since: now,
         });

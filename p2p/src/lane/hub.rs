@@ -134,7 +134,7 @@ impl Hub {
                 Err(_) if self.directory.is_closed() => Err(RequestError::Closed),
                 Err(_) => Err(RequestError::Lost),
             },
-            () = self.expiry(peer, &timer, service_time) => Err(RequestError::Timeout {
+            () = self.wait_for_timeout(peer, &timer, service_time) => Err(RequestError::Timeout {
                 peer,
                 lane: lane.name(),
                 after: service_time,
@@ -143,7 +143,7 @@ impl Hub {
     }
 
     /// Completes when a request has timed out.
-    async fn expiry(&self, peer: PeerId, timer: &RequestTimer, service_time: Duration) {
+    async fn wait_for_timeout(&self, peer: PeerId, timer: &RequestTimer, service_time: Duration) {
         let mut remaining = service_time;
         loop {
             tokio::time::sleep(remaining).await;

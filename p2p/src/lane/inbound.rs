@@ -174,7 +174,7 @@ pub struct Reply {
     id: u64,
     remote: Remote,
     source: Arc<Source>,
-    back: Option<mpsc::Sender<(u64, Response)>>,
+    response_sender: Option<mpsc::Sender<(u64, Response)>>,
     _in_flight: InFlight,
 }
 
@@ -212,7 +212,8 @@ impl Reply {
     /// preempt them. Call this when unread responses have exhausted a limit of your own. If it
     /// returns `true`, send despite that limit.
     pub fn preempt_slow_peers(&self, bytes: usize) -> bool {
-        // A closed stream takes no buffer and gets no penalty, so it could preempt again and again.
+        // A closed stream may not preempt. It reserves no buffer and gets no penalty, so it could
+        // do so repeatedly.
         !self.source.progress.closed.is_cancelled()
             && self.source.hub.buffers.preempt(&self.remote, bytes)
     }
@@ -235,8 +236,8 @@ impl Reply {
     /// Queues the response. The channel is never full, because it has capacity for all in-flight
     /// requests.
     fn answer(&mut self, response: Response) {
-        if let Some(back) = self.back.take() {
-            let _ = back.try_send((self.id, response));
+        if let Some(response_sender) = self.response_sender.take() {
+            let _ = response_sender.try_send((self.id, response));
         }
     }
 }
@@ -251,13 +252,13 @@ impl Drop for Reply {
 
 /// State shared by all streams of one peer.
 #[derive(Default)]
-struct OfPeer {
+struct PeerStreams {
     main_streams: usize,
     bulk_streams: usize,
     in_inbox: Arc<AtomicUsize>,
 }
 
-impl OfPeer {
+impl PeerStreams {
     const fn streams(&mut self, route: Route) -> &mut usize {
         if route.is_bulk {
             &mut self.bulk_streams
@@ -268,11 +269,11 @@ impl OfPeer {
 }
 
 /// Maps each peer to the shared state of its open streams.
-type Open = Arc<Mutex<HashMap<PeerId, OfPeer>>>;
+type OpenStreams = Arc<Mutex<HashMap<PeerId, PeerStreams>>>;
 
 /// A guard that counts one open stream towards its peer's limit until it is dropped.
 struct Slot {
-    open: Open,
+    open: OpenStreams,
     route: Route,
     peer: PeerId,
     /// Number of the peer's frames in the inbox.
@@ -280,7 +281,7 @@ struct Slot {
 }
 
 impl Slot {
-    fn take(open: &Open, peer: PeerId, route: Route) -> Option<Self> {
+    fn take(open: &OpenStreams, peer: PeerId, route: Route) -> Option<Self> {
         let mut peers = open.lock();
         let of_peer = peers.entry(peer).or_default();
         let streams = of_peer.streams(route);
@@ -318,7 +319,7 @@ pub(crate) async fn acceptor(
     mut incoming: Incoming,
     feeder: InboxSender,
 ) {
-    let open = Open::default();
+    let open = OpenStreams::default();
     let counters = hub.counters.lane(lane.name());
 
     loop {
@@ -423,8 +424,8 @@ impl Server {
             error = self.serve(link, prefix) => error,
         };
 
-        let shown = error.as_ref().map(tracing::field::display);
-        tracing::debug!(%lane, error = shown, "inbound stream ended");
+        let logged_error = error.as_ref().map(tracing::field::display);
+        tracing::debug!(%lane, error = logged_error, "inbound stream ended");
         match error {
             Some(LinkError::Garbage(_)) => hub.report(self.peer, Violation::Garbage),
             // A bulk connection can fail while the main connection to an honest peer stays open.
@@ -449,7 +450,7 @@ impl Server {
     /// Serves the stream until it ends. Returns `None` if the inbox was dropped or a violation has
     /// already been reported.
     async fn serve(&self, mut link: Link<PeerStream>, prefix: AddressPrefix) -> Option<LinkError> {
-        let (back, responses) = mpsc::channel(MAX_IN_FLIGHT);
+        let (response_sender, responses) = mpsc::channel(MAX_IN_FLIGHT);
         let mut answers = Answers {
             responses,
             batch: Vec::new(),
@@ -457,7 +458,8 @@ impl Server {
             last: None,
             in_flight: 0,
         };
-        // This is dropped before `answers` and `link`, so their reservations count as unfinished.
+        // Cancel `closed` before `answers` and `link` are dropped, so that their buffer
+        // reservations are released as unfinished.
         let _closing = self.source.progress.closed.clone().drop_guard();
 
         let mut steps = 0_u32;
@@ -480,12 +482,12 @@ impl Server {
                     }
                 }
                 Step::Frame(frame) => {
-                    if !self.take_in(
+                    if !self.handle_frame(
                         &mut link,
                         frame,
                         self.remote(prefix),
                         &mut answers.in_flight,
-                        &back,
+                        &response_sender,
                     ) {
                         self.source.hub.report(self.peer, Violation::Unexpected);
                         return None;
@@ -562,13 +564,13 @@ impl Server {
     }
 
     /// Delivers a frame to the inbox. Returns `false` if the frame kind is unexpected.
-    fn take_in(
+    fn handle_frame(
         &self,
         link: &mut Link<PeerStream>,
         frame: Frame,
         remote: Remote,
         in_flight: &mut usize,
-        back: &mpsc::Sender<(u64, Response)>,
+        response_sender: &mpsc::Sender<(u64, Response)>,
     ) -> bool {
         let Source {
             hub,
@@ -623,7 +625,7 @@ impl Server {
                 id: frame.id,
                 remote,
                 source: Arc::clone(&source),
-                back: Some(back.clone()),
+                response_sender: Some(response_sender.clone()),
                 _in_flight: hub.activity.begin(self.peer),
             })
         } else {
@@ -641,7 +643,7 @@ impl Server {
         let refused = if is_request && *in_flight >= MAX_IN_FLIGHT {
             Some(inbound)
         } else {
-            self.feeder.refused(inbound, &self.slot.in_inbox)
+            self.feeder.try_send(inbound, &self.slot.in_inbox)
         };
         match refused {
             None if is_request => *in_flight = in_flight.saturating_add(1),
@@ -649,7 +651,7 @@ impl Server {
             Some(mut inbound) => match inbound.reply.as_mut() {
                 Some(reply) => {
                     // Disarm the reply, so that dropping it does not send a second response.
-                    reply.back = None;
+                    reply.response_sender = None;
                     tracing::debug!(
                         %lane,
                         in_flight = *in_flight,

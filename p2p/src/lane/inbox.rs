@@ -41,7 +41,7 @@ struct ClassBudget {
 /// One frame's share of a budget, released on drop.
 #[derive(Debug)]
 struct BudgetShare {
-    room: ClassBudget,
+    budget: ClassBudget,
     bytes: usize,
 }
 
@@ -62,7 +62,7 @@ impl ClassBudget {
             return None;
         }
         Some(BudgetShare {
-            room: self.clone(),
+            budget: self.clone(),
             bytes,
         })
     }
@@ -70,8 +70,8 @@ impl ClassBudget {
 
 impl Drop for BudgetShare {
     fn drop(&mut self) {
-        self.room.frames.give_back(1);
-        self.room.bytes.give_back(self.bytes);
+        self.budget.frames.give_back(1);
+        self.budget.bytes.give_back(self.bytes);
     }
 }
 
@@ -173,7 +173,7 @@ impl Inbox {
 impl InboxSender {
     /// Tries to queue a message. Returns the message back if the inbox is full. `of_peer` counts
     /// the peer's queued frames.
-    pub(super) fn refused(&self, inbound: Inbound, of_peer: &Arc<AtomicUsize>) -> Option<Inbound> {
+    pub(super) fn try_send(&self, inbound: Inbound, of_peer: &Arc<AtomicUsize>) -> Option<Inbound> {
         let Some(place) = InboxSlot::take(self, inbound.remote.class, inbound.body.len(), of_peer)
         else {
             return Some(inbound);

@@ -61,7 +61,7 @@ pub(crate) struct Link<S> {
     unflushed: bool,
     /// The budget and the peer to charge for large incoming frames. `None` on outbound streams,
     /// because they receive only responses to this node's requests.
-    room: Option<(BufferBudget, Arc<StreamProgress>, Remote)>,
+    budget: Option<(BufferBudget, Arc<StreamProgress>, Remote)>,
     reservation: Option<BufferReservation>,
     /// Tells the requests of an outbound stream that responses are arriving.
     requests: Option<SharedProgress>,
@@ -81,7 +81,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             decoder: Decoder::new(max_body_bytes),
             encoder: Encoder::default(),
             unflushed: false,
-            room: None,
+            budget: None,
             reservation: None,
             requests: None,
             stall_timeout,
@@ -100,7 +100,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         remote: Remote,
     ) -> Self {
         Self {
-            room: Some((buffers, progress, remote)),
+            budget: Some((buffers, progress, remote)),
             ..self
         }
     }
@@ -196,9 +196,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             };
             buffer.truncate(start.saturating_add(got));
 
-            // A response holds no budget, and may share a slow link with others, so it only has to
-            // make progress.
-            if self.room.is_none() && buffer.len() / PROGRESS_BYTES > start / PROGRESS_BYTES {
+            // On an outbound stream, restart the frame timeout on progress. A response holds no
+            // buffer budget, and may share a slow link with other traffic.
+            if self.budget.is_none() && buffer.len() / PROGRESS_BYTES > start / PROGRESS_BYTES {
                 self.until_framed.renew();
             }
             self.record_progress(got);
@@ -211,10 +211,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             // An unfinished frame must arrive within a timeout that grows with its size.
             if read.is_pending() && !self.decoder.is_empty() {
                 let more_s = self.decoder.frame_bytes() / SLOWEST_BYTES_PER_S;
-                let span = self.stall_timeout.saturating_add(Duration::from_secs(
+                let frame_timeout = self.stall_timeout.saturating_add(Duration::from_secs(
                     u64::try_from(more_s).unwrap_or(u64::MAX),
                 ));
-                if self.until_framed.poll_is_over(cx, span) {
+                if self.until_framed.poll_is_over(cx, frame_timeout) {
                     return Poll::Ready(Err(LinkError::Stalled));
                 }
             }
@@ -231,7 +231,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
 
 impl<S> Link<S> {
     fn record_progress(&self, bytes: usize) {
-        if let Some((_, progress, _)) = &self.room {
+        if let Some((_, progress, _)) = &self.budget {
             progress.advance(bytes);
         }
     }
@@ -243,7 +243,7 @@ impl<S> Link<S> {
         if bytes <= SMALL_FRAME_BYTES || self.reservation.is_some() {
             return true;
         }
-        let Some((buffers, progress, remote)) = &self.room else {
+        let Some((buffers, progress, remote)) = &self.budget else {
             return true;
         };
         self.reservation = buffers.reserve(progress, remote, bytes);

@@ -33,7 +33,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for opening a stream, including the `Ready` frame. `libp2p_stream` may otherwise wait
 /// indefinitely.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// A dead circuit holds up the direct connection that replaces it for at most this long.
+/// Maximum time to wait for the peer to read an old stream before sending on the new one. It bounds
+/// the delay that a dead relay circuit can cause.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of streams that a connected peer may lose before the queued requests fail.
 const OPEN_ATTEMPTS: u32 = 6;
@@ -89,7 +90,8 @@ impl Pending {
         self.last_id
     }
 
-    fn lose(self) {
+    /// Fails all pending requests with [`RequestError::Lost`].
+    fn fail_all(self) {
         for answer in self.answers.into_values() {
             let _ = answer.send(Err(RequestError::Lost));
         }
@@ -255,7 +257,7 @@ impl Worker {
             }
             Err(LinkError::Io(_) | LinkError::Ended) => return Ok(None),
             Ok(_) => self.hub.report(self.peer, Violation::Unexpected),
-            Err(error) => self.complain(&error),
+            Err(error) => self.report_error(&error),
         }
         Err(RequestError::Unreachable { peer: self.peer })
     }
@@ -357,13 +359,13 @@ impl Worker {
                 Step::Work(0) => break End::Closed,
                 Step::Work(_) => {}
                 Step::Frame(frame) => {
-                    if !self.answered(&mut pending, frame) {
+                    if !self.deliver_response(&mut pending, frame) {
                         self.hub.report(self.peer, Violation::Unexpected);
                         break End::Broken;
                     }
                 }
                 Step::Broken(error) => {
-                    self.complain(&error);
+                    self.report_error(&error);
                     break End::Broken;
                 }
             }
@@ -374,12 +376,13 @@ impl Worker {
             }
         };
 
-        pending.lose();
+        pending.fail_all();
         end
     }
 
-    /// Leaves a stream to a second worker, which takes no new work. Waits until the peer
-    /// has read everything that was sent on it, so that the next stream cannot overtake it.
+    /// Passes the old stream to a separate task, which receives its outstanding responses. Waits
+    /// until the peer has read everything that was sent on it, so that messages on the next stream
+    /// cannot overtake those.
     async fn hand_over(&mut self, mut link: Link<PeerStream>, pending: Pending) -> End {
         link.push(Kind::Ready, 0, Bytes::new());
         let (_, no_work) = queue(self.lane);
@@ -418,20 +421,20 @@ impl Worker {
                     let _ = is_read.send(());
                 }
                 Some(Ok(frame)) => {
-                    if !self.answered(&mut pending, frame) {
+                    if !self.deliver_response(&mut pending, frame) {
                         self.hub.report(self.peer, Violation::Unexpected);
                         break;
                     }
                 }
                 Some(Err(error)) => {
-                    self.complain(&error);
+                    self.report_error(&error);
                     break;
                 }
             }
             tokio::task::coop::consume_budget().await;
         }
 
-        pending.lose();
+        pending.fail_all();
         self.hub.directory.release(self.peer, self.reach);
     }
 
@@ -462,7 +465,7 @@ impl Worker {
     }
 
     /// Delivers a response to its caller. Returns `false` if the frame is unexpected.
-    fn answered(&self, pending: &mut Pending, frame: Frame) -> bool {
+    fn deliver_response(&self, pending: &mut Pending, frame: Frame) -> bool {
         self.counters.frames_in.one();
         self.counters.bytes_in.add(frame.body.len());
 
@@ -492,7 +495,7 @@ impl Worker {
         }
     }
 
-    fn complain(&self, error: &LinkError) {
+    fn report_error(&self, error: &LinkError) {
         tracing::debug!(lane = %self.lane, %error, "outbound stream ended");
         match error {
             LinkError::Garbage(_) => self.hub.report(self.peer, Violation::Garbage),

@@ -14,9 +14,9 @@ const STEP_BYTES: usize = 16 << 10;
 /// The slowest supported uplink, 200 kbit/s. Buffers hide the progress of sending, so a request
 /// gets the time that its bytes need at this rate.
 const UPLOAD_BYTES_PER_MS_MIN: usize = 25;
-/// No request lasts longer than this many timeouts, however its peer trickles.
+/// A request lasts at most this many timeouts, even if its peer keeps sending data slowly.
 const TIMEOUTS_MAX: u32 = 8;
-/// The same on a bulk stream, where megabytes of responses may be queued ahead.
+/// The corresponding limit on a bulk stream, where megabytes of responses may be queued ahead.
 const BULK_TIMEOUTS_MAX: u32 = 64;
 
 /// Written by the worker of one (peer, lane), and read by its requests.

@@ -1,8 +1,9 @@
 //! The buffers that all peers share, and the preemption of slow streams.
 //!
-//! Holding a buffer must cost bandwidth. When the buffers are exhausted, an address prefix that
-//! holds none may therefore take those of slow streams, which are closed. While there is room, a
-//! stream may be as slow as the stall timeout allows.
+//! A peer must not be able to hold buffers without spending bandwidth. When the buffers are
+//! exhausted, an address prefix that holds none may therefore preempt slow streams: they are closed
+//! and their buffers freed. While there is room, a stream may be as slow as the stall timeout
+//! allows.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -48,7 +49,8 @@ fn key_of(stream: &Arc<StreamProgress>, remote: &Remote) -> HolderKey {
     (Arc::as_ptr(stream).addr(), remote.class)
 }
 
-/// A stream that has held buffers without a break.
+/// A stream that currently holds buffers. Its statistics start again whenever it has released all
+/// of them.
 #[derive(Debug)]
 struct Holder {
     stream: Arc<StreamProgress>,
@@ -166,8 +168,9 @@ impl SharedBuffers {
             .collect();
         let slow_bytes: usize = slow.iter().map(|(_, _, held_bytes)| held_bytes).sum();
 
-        // If this node's own link is the bottleneck, all streams are slow. The more advanced half
-        // must still finish.
+        // Preempt only if slow streams hold more than half of the buffers. If this node's own link
+        // is the bottleneck, all streams are slow, and the more advanced half must still be able to
+        // finish.
         if slow_bytes < bytes || slow_bytes <= rival_bytes / 2 {
             return false;
         }
@@ -187,8 +190,8 @@ impl SharedBuffers {
         true
     }
 
-    /// Returns the highest class whose buffers would help `remote`. Validators have buffers of
-    /// their own.
+    /// Returns the highest peer class whose preemption would make room for `remote`. Validators are
+    /// never preempted, because they have their own buffers.
     fn highest_rival_class(&self, remote: &Remote, bytes: usize) -> PeerClass {
         let unregistered = self
             .holders
@@ -229,7 +232,8 @@ impl SharedBuffers {
 
         if holder.stream.closed.is_cancelled() {
             self.penalised_until.retain(|_, until| now < *until);
-            // The penalty itself gets streams preempted, so extending it could make it permanent.
+            // Do not extend a running penalty. The penalty itself causes preemptions, so it could
+            // otherwise become permanent.
             self.penalised_until
                 .entry((holder.remote.prefix, holder.remote.class))
                 .or_insert(now + PENALTY);

@@ -2,7 +2,7 @@
 //! (<https://github.com/libp2p/specs/blob/master/relay/DCUtR.md>).
 //!
 //! Two nodes behind NAT exchange their public addresses over a circuit, and then dial each other at
-//! the same moment. Each NAT takes the other node's packets for replies, and TCP joins the two
+//! the same moment. Each NAT mistakes the other node's packets for replies, and TCP joins the two
 //! dials into one connection.
 //!
 //! This is the exchange of addresses. It replaces `libp2p-dcutr` 0.15, which gives up after three
@@ -54,8 +54,8 @@ pub(crate) enum ExchangeError {
     Timeout(#[from] tokio::time::error::Elapsed),
 }
 
-/// Returns the TCP endpoint of a multiaddress, unless it could only lead to this machine, its link
-/// or many hosts.
+/// Returns the TCP endpoint of a multiaddress, unless it is relayed, loopback, unspecified,
+/// link-local, multicast or broadcast.
 pub(crate) fn remote_socket(address: &Multiaddr) -> Option<SocketAddr> {
     if is_relayed(address) {
         return None;

@@ -16,8 +16,8 @@ use crate::peers::address_prefix::AddressPrefix;
 use crate::peers::remote::{PeerClass, Remote};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError, RateLimits};
 
-/// Delay after a failed attempt. Attempts never stop, because either node may move to a friendlier
-/// network.
+/// Delay after a failed attempt. Attempts never stop, because either node may move to a network
+/// whose NAT allows hole punching.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(600));
 /// Limits on the attempts with one peer and with all peers, whichever side starts them. Each
 /// attempt dials one address that the peer names, which may be a third party's.
@@ -38,7 +38,7 @@ const OF_ALL: RateLimit = RateLimit {
 pub(crate) type Permits = [Permit; 2];
 
 #[derive(Debug, Default)]
-struct Plan {
+struct PunchSchedule {
     attempts: u32,
     /// The attempts that got as far as a dial.
     dials: u32,
@@ -50,9 +50,9 @@ struct Plan {
 pub(crate) struct HolePunches {
     /// This node's address, as the member at the other end of each direct connection sees it.
     observed: BTreeMap<ConnectionId, SocketAddr>,
-    /// The peers that have a circuit. A plan outlives a direct connection that closes at once, and
-    /// so does its backoff.
-    plans: BTreeMap<PeerId, Plan>,
+    /// The retry schedule for each peer that has a relay circuit. It is kept while the circuit
+    /// exists, so a direct connection that closes at once does not reset the backoff.
+    plans: BTreeMap<PeerId, PunchSchedule>,
     limits: RateLimits,
 }
 
@@ -109,9 +109,9 @@ impl HolePunches {
         self.plans.remove(peer);
     }
 
-    /// Returns the peers that are due, each with its number of earlier dials. Call [`Self::plan`]
-    /// after each attempt.
-    pub(crate) fn due(&mut self, now: Instant) -> Vec<(PeerId, u32)> {
+    /// Counts an attempt for each peer that is due, and returns these peers with their number of
+    /// earlier dials. Call [`Self::plan`] after each attempt.
+    pub(crate) fn begin_due_attempts(&mut self, now: Instant) -> Vec<(PeerId, u32)> {
         let mut due = Vec::new();
         for (peer, plan) in &mut self.plans {
             if plan.due.take_if(|at| *at <= now).is_some() {
@@ -193,7 +193,7 @@ mod tests {
             assert_eq!(punches.next_wakeup(), None);
             punches.plan(now, peer, true);
             let due = punches.next_wakeup().unwrap();
-            assert_eq!(punches.due(due), [(peer, earlier)]);
+            assert_eq!(punches.begin_due_attempts(due), [(peer, earlier)]);
             punches.dialled(&peer);
             pauses_ms.push((due - now).as_millis());
             now = due;

@@ -22,7 +22,7 @@ const CIRCUIT_EVERY: Duration = Duration::from_secs(1);
 /// Delay before retrying a refused or lost reservation.
 const RESERVE_AGAIN: Duration = Duration::from_secs(1);
 
-/// The limits of a relay. They apply to libp2p's circuits, and once more to bulk circuits.
+/// The limits of a relay. They apply separately to libp2p's circuits and to bulk circuits.
 pub(crate) struct CircuitLimits {
     pub(crate) of_all: usize,
     pub(crate) of_peer: usize,
@@ -33,7 +33,7 @@ pub(crate) struct CircuitLimits {
 }
 
 impl CircuitLimits {
-    /// The bytes are enough for dozens of maximum-size tasks.
+    /// The limits on a public network. The byte limit is enough for dozens of maximum-size tasks.
     const PUBLIC: Self = Self {
         of_all: 512,
         of_peer: 16,
@@ -215,9 +215,10 @@ impl Relays {
             .connected
             .values_mut()
             .find(|(_, reservation)| *reservation == Reservation::Listening(id));
-        let is_known = lost
-            .map(|(_, reservation)| *reservation = Reservation::DueAt(now + RESERVE_AGAIN))
-            .is_some();
+        let is_known = lost.is_some();
+        if let Some((_, reservation)) = lost {
+            *reservation = Reservation::DueAt(now + RESERVE_AGAIN);
+        }
         self.forget_untrusted();
         is_known
     }

@@ -80,7 +80,7 @@ impl Directory {
     /// Subscribes to the reachability of `peer`. The caller must pass the receiver to
     /// [`Self::release`] when it is done.
     pub(crate) fn watch(&self, peer: PeerId) -> watch::Receiver<Reach> {
-        let first = if self.is_closed() {
+        let initial = if self.is_closed() {
             Reach::Closed
         } else {
             Reach::Down { failures: 0 }
@@ -88,7 +88,7 @@ impl Directory {
         self.reach
             .lock()
             .entry(peer)
-            .or_insert_with(|| watch::Sender::new(first))
+            .or_insert_with(|| watch::Sender::new(initial))
             .subscribe()
     }
 

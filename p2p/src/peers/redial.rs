@@ -22,7 +22,7 @@ pub(crate) enum Target {
 }
 
 #[derive(Debug)]
-struct Plan {
+struct DialSchedule {
     backoff: JitteredBackoff,
     state: State,
     /// True for a reserved peer, false for a bootstrap target.
@@ -40,7 +40,7 @@ enum State {
 /// The dial schedule of all targets.
 #[derive(Debug)]
 pub(crate) struct Redial {
-    plans: BTreeMap<Target, Plan>,
+    plans: BTreeMap<Target, DialSchedule>,
     first: Duration,
     max: Duration,
     time_limit: Duration,
@@ -73,7 +73,7 @@ impl Redial {
             return false;
         }
         self.seed = self.seed.wrapping_add(1);
-        let plan = self.plans.entry(target).or_insert_with(|| Plan {
+        let plan = self.plans.entry(target).or_insert_with(|| DialSchedule {
             backoff: Backoff::new(self.first, self.max).with_jitter(self.seed),
             state: connected.map_or(State::DueAt(now), State::Connected),
             reserved: false,
@@ -128,8 +128,9 @@ impl Redial {
         }
     }
 
-    /// Resets a connected peer's backoff once it has answered. A full peer completes the handshake
-    /// and then closes the connection, so the handshake alone must not reset the backoff.
+    /// Resets a connected peer's backoff once it has answered. A peer at its connection limit
+    /// completes the handshake and then closes the connection, so the handshake alone must not
+    /// reset the backoff.
     pub(crate) fn accepted(&mut self, peer: &PeerId) {
         for plan in self
             .plans

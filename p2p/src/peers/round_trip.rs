@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// The timeout of a path without a sample. It suits a round trip of 600 ms.
 pub(crate) const UNMEASURED_TIMEOUT: Duration = Duration::from_secs(3);
-/// A peer can delay its answers to pings, so the time that it gains with them is limited.
+/// Upper limit of the timeout. Without it, a peer could gain unlimited time by delaying its answers
+/// to pings.
 const TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// Linux waits at least this much longer than the round trip before it resends a segment.
 const RETRANSMISSION_MARGIN_MIN: Duration = Duration::from_millis(200);

@@ -83,7 +83,7 @@ impl Table {
     /// - Otherwise the connection dialled by the node with the smaller peer id is kept, which both
     ///   ends can determine.
     pub(crate) fn established(&mut self, peer: PeerId, new: Connection) -> Option<ConnectionId> {
-        let smaller = if self.local < peer {
+        let preferred_direction = if self.local < peer {
             Direction::Outbound
         } else {
             Direction::Inbound
@@ -100,7 +100,7 @@ impl Table {
                 Some(old.id)
             } else if old.direction == new.direction {
                 (new.direction == Direction::Outbound).then_some(new.id)
-            } else if new.direction == smaller {
+            } else if new.direction == preferred_direction {
                 Some(old.id)
             } else {
                 Some(new.id)
@@ -216,8 +216,8 @@ impl Table {
         old.is_relayed() && new.is_relayed() && old.direction != new.direction && is_simultaneous
     }
 
-    /// Returns each relayed connection whose peer also has a direct one, and the time at which that
-    /// was established.
+    /// Returns each relayed connection whose peer also has a direct one, with the time at which the
+    /// direct one was established.
     pub(crate) fn replaced_circuits(&self) -> Vec<(PeerId, ConnectionId, Instant)> {
         let mut replaced = Vec::new();
         for (peer, entry) in &self.peers {

@@ -28,8 +28,9 @@ pub trait Topology: Debug + Send + Sync {
         false
     }
 
-    /// Returns whether ordinary nodes subscribe to a topic. One that subscribes to any other gets
-    /// no special treatment in gossip.
+    /// Returns whether ordinary nodes normally subscribe to this topic. An ordinary node that
+    /// subscribes to any other topic is not an explicit gossipsub peer, and competes for a place in
+    /// the mesh.
     fn is_edge_topic(&self, _topic: &str) -> bool {
         true
     }

@@ -11,7 +11,7 @@ use crate::gossip::{self, MAX_GOSSIP_BYTES, Token, ValidationResult};
 use crate::logging::{peer_span, with_causes};
 use crate::peers::address_book::split_peer;
 use crate::peers::redial::Target;
-use crate::task::{DialOutcome, Purpose, Task};
+use crate::task::{DialContext, DialOutcome, Task};
 use crate::transport;
 
 impl Task {
@@ -80,9 +80,9 @@ impl Task {
         };
         self.dial(
             options,
-            Purpose {
+            DialContext {
                 outcome: Some(outcome),
-                ..Purpose::default()
+                ..DialContext::default()
             },
         );
     }

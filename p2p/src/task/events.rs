@@ -76,8 +76,8 @@ impl Task {
                 peer_id,
                 error,
             } => {
-                let purpose = self.dials.remove(&connection_id).unwrap_or_default();
-                self.dial_failed(peer_id, purpose, &error);
+                let context = self.dials.remove(&connection_id).unwrap_or_default();
+                self.dial_failed(peer_id, context, &error);
             }
             SwarmEvent::IncomingConnectionError {
                 error,
@@ -90,7 +90,7 @@ impl Task {
                 tracing::debug!(reason = with_causes(&error), address = %send_back_addr, "inbound connection failed");
                 self.count().inbound_failures.one();
             }
-            // A reservation at a relay is not worth an event.
+            // Update the listen addresses for a relay reservation, but emit no event.
             SwarmEvent::NewListenAddr { address, .. }
             | SwarmEvent::ExpiredListenAddr { address, .. }
                 if is_relayed(&address) =>
@@ -99,11 +99,11 @@ impl Task {
             }
             SwarmEvent::NewListenAddr { address, .. } => {
                 self.publish_listening();
-                self.tell(Event::Listening { address });
+                self.emit(Event::Listening { address });
             }
             SwarmEvent::ExpiredListenAddr { address, .. } => {
                 self.publish_listening();
-                self.tell(Event::ListenClosed { address });
+                self.emit(Event::ListenClosed { address });
             }
             SwarmEvent::ListenerClosed {
                 listener_id,
@@ -137,17 +137,17 @@ impl Task {
         direction: Direction,
         address: Multiaddr,
     ) {
-        let purpose = self.dials.remove(&id).unwrap_or_default();
-        // An ordinary dial cannot use a NAT's temporary mapping, and would collide with the next
-        // hole punch.
-        if direction == Direction::Outbound && purpose.hole_punch.is_none() {
+        let context = self.dials.remove(&id).unwrap_or_default();
+        // Remember the dialled address, except after a hole punch. A normal dial cannot use the
+        // NAT's temporary mapping, and would collide with the next hole punch.
+        if direction == Direction::Outbound && context.hole_punch.is_none() {
             self.book.add(peer, address.clone());
         }
 
         let origin = match (self.planned.circuits.get(&id), direction) {
             (Some(relay), _) => Origin::Relayed(*relay),
             (None, Direction::Inbound) => Origin::Accepted,
-            (None, Direction::Outbound) if purpose.hole_punch.is_some() => Origin::Punched,
+            (None, Direction::Outbound) if context.hole_punch.is_some() => Origin::Punched,
             (None, Direction::Outbound) => Origin::Dialled,
         };
         let bulk = &self.hub.streams.bulk;
@@ -174,7 +174,7 @@ impl Task {
         }
 
         if self.table.direct_address(&peer).is_some() {
-            self.redial.connected(peer, purpose.target.as_ref());
+            self.redial.connected(peer, context.target.as_ref());
         }
         self.hub.activity.touch(peer);
         self.choose_path(clock::now(), peer);
@@ -183,7 +183,7 @@ impl Task {
             self.on_private_connection(peer, id, direction);
         }
 
-        if let Some(outcome) = purpose.outcome {
+        if let Some(outcome) = context.outcome {
             let _ = outcome.send(Ok(()));
         }
         self.refresh(&peer);
@@ -212,7 +212,7 @@ impl Task {
             Closed::OthersRemain => return self.refresh(&peer),
             Closed::LastVerified => {
                 self.hub.directory.set_down(peer);
-                self.tell(if was_idle {
+                self.emit(if was_idle {
                     Event::PeerIdle { peer }
                 } else {
                     Event::PeerDown { peer }
@@ -226,7 +226,7 @@ impl Task {
     /// Updates a peer's entry in the shared directory.
     pub(crate) fn refresh(&self, peer: &PeerId) {
         if let Some(info) = self.table.info(peer, self.redial.is_reserved(peer)) {
-            self.hub.directory.update(*peer, |shown| *shown = info);
+            self.hub.directory.update(*peer, |entry| *entry = info);
         }
     }
 
@@ -320,7 +320,7 @@ impl Task {
         {
             self.hub.directory.set_up(info);
             self.count().peers_connected.one();
-            self.tell(Event::PeerUp { peer });
+            self.emit(Event::PeerUp { peer });
         }
     }
 
@@ -359,7 +359,8 @@ impl Task {
         let room = self.events.capacity() > EVENT_RESERVE;
         let name = self.topics.name(&message.topic).map(str::to_owned);
 
-        // Like a validator, a peer that this node chose has a share that no other peer can use.
+        // Treat a reserved peer like a validator, so that it has a share of the queue that no other
+        // peer can use.
         let class = if self.redial.is_reserved(&from) {
             PeerClass::Validator
         } else {
@@ -391,7 +392,7 @@ impl Task {
         };
 
         self.count().gossip_received.one();
-        self.tell(Event::Gossip {
+        self.emit(Event::Gossip {
             topic,
             from,
             data: message.data.into(),
@@ -405,11 +406,11 @@ impl Task {
         from: &PeerId,
         validation: ValidationResult,
     ) {
-        let known =
+        let was_cached =
             self.services()
                 .gossip
                 .report_message_validation_result(id, from, validation.into());
-        if !known {
+        if !was_cached {
             self.count().validations_late.one();
         }
     }

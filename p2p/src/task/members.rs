@@ -1,5 +1,5 @@
-//! The swarm task's work in a private mesh: it keeps a connection to every member, and ends the
-//! stay of guests.
+//! The swarm task's work in a private mesh: it keeps a connection to every member, and closes
+//! guests' connections when their time is over.
 //!
 //! Each member has two dial schedules. The direct one runs until there is a direct connection. The
 //! relayed one starts a little later and runs only while there is no connection at all.
@@ -20,7 +20,7 @@ use crate::peers::address::is_relayed;
 use crate::peers::address_book::{AddressBook, split_peer};
 use crate::peers::directory::Direction;
 use crate::peers::redial::{Redial, Target};
-use crate::task::{Purpose, Task};
+use crate::task::{DialContext, Task};
 
 /// Maps each member of a private mesh to its published addresses.
 pub type MemberAddresses = BTreeMap<PeerId, Vec<Multiaddr>>;
@@ -78,7 +78,8 @@ impl Members {
 }
 
 impl Task {
-    /// Follows a new list of members.
+    /// Applies a new member list: dials new members and addresses, and stops redialling removed
+    /// members.
     pub(crate) fn set_members(&mut self, mut members: MemberAddresses) {
         let now = clock::now();
         members.remove(self.swarm.local_peer_id());
@@ -140,7 +141,7 @@ impl Task {
         if self
             .dials
             .values()
-            .any(|purpose| purpose.route == Some((peer, Route::Direct)))
+            .any(|context| context.route == Some((peer, Route::Direct)))
         {
             return;
         }
@@ -170,7 +171,7 @@ impl Task {
         let in_progress = self
             .dials
             .values()
-            .filter(|purpose| purpose.route == Some((peer, Route::Direct)))
+            .filter(|context| context.route == Some((peer, Route::Direct)))
             .count();
         if !addresses.is_empty() && in_progress <= 1 && self.table.direct_address(&peer).is_none() {
             self.dial_route(peer, Route::Direct, addresses);
@@ -198,13 +199,13 @@ impl Task {
         let options = DialOpts::peer_id(peer)
             .condition(PeerCondition::Always)
             .addresses(addresses);
-        let purpose = Purpose {
+        let context = DialContext {
             route: Some((peer, route)),
-            ..Purpose::default()
+            ..DialContext::default()
         };
         self.dial(
             options.override_dial_concurrency_factor(at_once).build(),
-            purpose,
+            context,
         );
     }
 
@@ -226,21 +227,21 @@ impl Task {
         direction: Direction,
     ) {
         let now = clock::now();
-        // This node dials a guest only to ask it for something, such as a snapshot, which may take
-        // longer.
-        let stay = if direction == Direction::Inbound {
+        // An outbound guest connection gets more time. This node dials a guest only to request
+        // something, such as a snapshot.
+        let guest_time_limit = if direction == Direction::Inbound {
             self.timing.guest_lifetime
         } else {
             self.timing.idle_connection
         };
         let is_guest = !self.swarm.behaviour().services.serves(id);
         if is_guest {
-            tracing::debug!(time_limit = ?stay, "peer is not a member; connected as a guest");
+            tracing::debug!(time_limit = ?guest_time_limit, "peer is not a member; connected as a guest");
         }
 
         self.members
             .deadlines
-            .established(id, peer, is_guest.then(|| now + stay));
+            .established(id, peer, is_guest.then(|| now + guest_time_limit));
 
         // The peer's class may have changed since the handlers were chosen.
         self.members

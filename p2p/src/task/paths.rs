@@ -25,11 +25,11 @@ use crate::nat::hole_punches::Permits;
 use crate::peers::address::{ip_of, is_relayed, tcp_address};
 use crate::peers::remote::PeerClass;
 use crate::streams::PeerStream;
-use crate::task::{Purpose, Task};
+use crate::task::{DialContext, Task};
 
-/// Interval between checks of the circuits that a direct connection has replaced. It is also that
-/// connection's minimum age, because a peer that is full completes the handshake and then closes
-/// it.
+/// Interval between checks of the circuits that a direct connection has replaced. The direct
+/// connection must also be this old before the circuit is closed, because a peer at its connection
+/// limit completes the handshake and then closes the connection.
 const DRAIN_CHECK: Duration = Duration::from_millis(500);
 /// Extra wait before every second dial of the initiator.
 ///
@@ -48,7 +48,8 @@ pub(crate) struct Exchanged {
 }
 
 impl Task {
-    /// Follows a change of a peer's connections.
+    /// Updates stream routing and the hole punching schedule after a peer's connections have
+    /// changed.
     pub(crate) fn choose_path(&mut self, now: Instant, peer: PeerId) {
         let has_circuit = self.table.has_circuit(&peer);
         let is_direct = self.table.direct_address(&peer).is_some();
@@ -68,22 +69,22 @@ impl Task {
 
     /// Records the address at which a peer sees this node.
     ///
-    /// This is the untranslated address. The candidates of libp2p's identify have the listen port
-    /// instead, which is wrong behind a NAT that changes ports.
+    /// Uses the address exactly as observed. The address candidates from libp2p's identify
+    /// substitute the listen port, which is wrong behind a NAT that changes ports.
     pub(crate) fn on_observed(&mut self, peer: PeerId, id: ConnectionId, address: &Multiaddr) {
         let Some(socket) = dcutr::remote_socket(address) else {
             return;
         };
         let is_witness =
             self.table.is_direct(&peer, id) && self.hub.classifier.of(&peer) >= PeerClass::Member;
-        // A peer on the internet cannot see a private address. Believing it would let it aim dials
-        // at the LAN.
-        let is_far = self
+        // A peer on the internet cannot observe a private address. Trusting such a report would let
+        // the peer direct this node's dials at its LAN.
+        let is_peer_public = self
             .table
             .direct_address(&peer)
             .and_then(ip_of)
             .is_some_and(|ip| !dcutr::is_private(ip));
-        if is_witness && !(is_far && dcutr::is_private(socket.ip())) {
+        if is_witness && !(is_peer_public && dcutr::is_private(socket.ip())) {
             self.hole_punches.observe(id, socket);
         }
     }
@@ -116,7 +117,7 @@ impl Task {
 
     /// Starts the attempts that are due.
     pub(crate) fn initiate_punches(&mut self, now: Instant) {
-        for (peer, earlier_dials) in self.hole_punches.due(now) {
+        for (peer, earlier_dials) in self.hole_punches.begin_due_attempts(now) {
             let Some((own, permits)) = self.admit_punch(peer) else {
                 self.choose_path(now, peer);
                 continue;
@@ -192,9 +193,9 @@ impl Task {
                 self.count().hole_punches.one();
                 self.dial(
                     options.build(),
-                    Purpose {
+                    DialContext {
                         hole_punch: Some(permits),
-                        ..Purpose::default()
+                        ..DialContext::default()
                     },
                 );
             }

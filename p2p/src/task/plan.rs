@@ -26,7 +26,7 @@ use crate::peers::address::is_relayed;
 use crate::peers::address_book::split_peer;
 use crate::peers::connection_plan::ConnectionPlan;
 use crate::peers::redial::Target;
-use crate::task::{Purpose, Task};
+use crate::task::{DialContext, Task};
 
 /// The swarm task's state for the plan.
 pub(crate) struct Planned {
@@ -163,7 +163,7 @@ impl Task {
         }
     }
 
-    /// Only a backbone node that can be dialled is useful as a Kademlia server.
+    /// Sets the Kademlia mode. Only a backbone node that can be dialled is useful as a server.
     pub(crate) fn set_discovery_mode(&mut self) {
         let is_client = self.relays.wants_reservations || self.planned.plan.is_ordinary;
         self.services().kad.set_mode(Some(if is_client {
@@ -196,8 +196,8 @@ impl Task {
         self.classify_link(peer);
     }
 
-    /// Makes a peer an explicit peer exactly while an edge link to it exists. Gossipsub would
-    /// redial it otherwise.
+    /// Makes a peer an explicit gossipsub peer while an edge link to it exists, and only then,
+    /// because gossipsub redials disconnected explicit peers.
     ///
     /// Gossipsub sends an explicit peer every message of its topics. The backbone therefore treats
     /// an ordinary node that subscribes to the backbone's topics like an unregistered peer, which
@@ -208,13 +208,14 @@ impl Task {
             self.planned.backbone_topics.remove(&peer);
         }
 
-        let wants_more = self
+        let has_backbone_topics = self
             .planned
             .backbone_topics
             .get(&peer)
             .is_some_and(|topics| !topics.is_empty());
-        let is_edge =
-            is_connected && self.is_edge(&peer) && (self.planned.plan.is_ordinary || !wants_more);
+        let is_edge = is_connected
+            && self.is_edge(&peer)
+            && (self.planned.plan.is_ordinary || !has_backbone_topics);
 
         let gossip = &mut self.swarm.behaviour_mut().services.inner.gossip;
         if is_edge && !self.planned.edges.contains_key(&peer) {
@@ -299,7 +300,7 @@ impl Task {
                 .addresses(addresses)
                 .extend_addresses_through_behaviour()
                 .build(),
-            Purpose::default(),
+            DialContext::default(),
         );
         if is_exempt {
             self.swarm.behaviour_mut().limits.remove_peer_id(&peer);

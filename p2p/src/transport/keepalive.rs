@@ -28,12 +28,12 @@ use crate::peers::table::OWN_STALL;
 
 /// A Yamux window update of zero bytes for no stream, which the receiver ignores.
 const FRAME: [u8; 12] = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-/// A distant member may be silent for this many round trips more. TCP's retransmission timeout
+/// Additional silence allowed for a distant member, in round trips. TCP's retransmission timeout
 /// exceeds a round trip and doubles, so three losses in a row take more than seven.
 const EXTRA_ROUND_TRIPS: u32 = 10;
 const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// What the keepalives of all connections share.
+/// State shared by the keepalives of all connections.
 pub(crate) struct Keepalives {
     pub(crate) timing: Timing,
     pub(crate) classifier: PeerClassifier,
@@ -106,7 +106,8 @@ pub(crate) struct KeepaliveSocket<S> {
     peer: PeerId,
     shared: Arc<Keepalives>,
     written_at: Instant,
-    /// `None` for a guest, which need not send keepalives. Its stay is limited anyway.
+    /// When data last arrived. `None` for a guest, which need not send keepalives; its connection
+    /// has a time limit anyway.
     heard_at: Option<Instant>,
     /// Fires no later than the next deadline. Traffic does not reset it.
     timer: Pin<Box<Sleep>>,

@@ -60,7 +60,7 @@ pub(crate) async fn lookup(
 
     let permit = lookups.acquire().await.map_err(io::Error::other)?;
     let (answer, found) = oneshot::channel();
-    // The runtime would wait for one of its own blocking threads when the node stops.
+    // Use a plain thread, because the runtime would wait for its blocking threads at shutdown.
     thread::Builder::new()
         .name("resolver".into())
         .spawn(move || {

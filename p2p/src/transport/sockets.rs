@@ -17,15 +17,15 @@ use crate::counters::Live;
 use crate::spawner::Spawner;
 
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// For a main connection of a public network. At a round trip of 600 ms, TCP can resend a packet
-/// three times.
+/// Liveness settings for a main connection of a public network. At a round trip of 600 ms, TCP can
+/// resend a packet three times.
 const PUBLIC: Liveness = Liveness {
     probe_after: Duration::from_secs(4),
     silence_max: Duration::from_secs(12),
 };
-/// For a connection whose dead peer another mechanism notices first. A bulk connection ends with
-/// its main connection, and a private mesh has [`super::keepalive`]. Probes only keep NAT mappings
-/// alive.
+/// Liveness settings for a connection whose failure another mechanism detects first. A bulk
+/// connection ends with its main connection, and a private mesh has [`super::keepalive`]. Probes
+/// only keep NAT mappings alive.
 const FALLBACK: Liveness = Liveness {
     probe_after: Duration::from_secs(20),
     silence_max: Duration::from_secs(60),
@@ -46,7 +46,7 @@ struct Liveness {
     silence_max: Duration,
 }
 
-/// What all TCP sockets of a node share.
+/// State shared by all TCP sockets of a node.
 pub(crate) struct Sockets {
     pub(crate) delays: LinkDelays,
     pub(crate) is_membership_closed: bool,

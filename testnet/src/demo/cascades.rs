@@ -107,9 +107,9 @@ const fn cause_name(cause: MissCause) -> &'static str {
 
 /// Checks the combined results of all cascades and returns the failures.
 pub fn failures(cascades: &[Cascade]) -> Vec<String> {
-    let hold = sum(cascades).total;
+    let total = sum(cascades).total;
     let mut failures = Vec::new();
-    if hold.enrolled == 0 {
+    if total.enrolled == 0 {
         failures.push("no agents were enrolled".to_owned());
         return failures;
     }
@@ -117,9 +117,9 @@ pub fn failures(cascades: &[Cascade]) -> Vec<String> {
     let ppm = |tally: &Tally| {
         u128::from(tally.within(10)) * 1_000_000 / u128::from(tally.enrolled.max(1))
     };
-    if ppm(&hold) < u128::from(HOLD_PPM_MIN) {
-        let hits = hold.within(10);
-        let all = hold.enrolled;
+    if ppm(&total) < u128::from(HOLD_PPM_MIN) {
+        let hits = total.within(10);
+        let all = total.enrolled;
         let share = percent(hits, all);
         failures.push(format!(
             "{hits} of {all} emulated agents acted within ±10 ms ({share}), expected at least 95 %"
@@ -167,7 +167,7 @@ pub fn run(stage: &DemoContext<'_>, done: &mut Vec<Cascade>) -> Result<()> {
     for _ in 0..ROUNDS {
         loop {
             stage.stop.check()?;
-            let cascade = one(stage, &by_class, &mut witness)?;
+            let cascade = run_one(stage, &by_class, &mut witness)?;
             let is_void = cascade.void;
             done.push(cascade);
             if !is_void || stalls::too_many(done) {
@@ -222,7 +222,7 @@ fn agents_by_class(stage: &DemoContext<'_>) -> Result<BTreeMap<AgentClass, u64>>
     Ok(counts)
 }
 
-fn one(
+fn run_one(
     stage: &DemoContext<'_>,
     by_class: &BTreeMap<AgentClass, u64>,
     witness: &mut Witness,
@@ -314,7 +314,7 @@ fn show_classes(stage: &DemoContext<'_>, score: &Score) {
     for line in histogram(&score.total.errors_us, score.total.missing()) {
         console.line(&format!("  {line}"));
     }
-    console.text(&rest(score));
+    console.text(&describe_misses(score));
 }
 
 fn class_row(label: &str, tally: &Tally) -> Vec<String> {
@@ -342,7 +342,7 @@ const fn class_name(class: AgentClass) -> &'static str {
 }
 
 /// Summarises the misses by cause.
-fn rest(score: &Score) -> String {
+fn describe_misses(score: &Score) -> String {
     let hits = score.total.within(10);
     let all = score.total.enrolled;
     if score.causes.is_empty() {
@@ -402,13 +402,13 @@ mod tests {
 
     #[test]
     fn summary_names_every_miss_cause() {
-        let text = rest(cascade(1_000, 990).score());
+        let text = describe_misses(cascade(1_000, 990).score());
         assert_eq!(
             text,
             "10 of 1,000 releases were outside ±10 ms: 10 never acted."
         );
         assert_eq!(
-            rest(cascade(10, 10).score()),
+            describe_misses(cascade(10, 10).score()),
             "All 10 releases were within ±10 ms."
         );
     }

@@ -13,8 +13,8 @@ use serde::Serialize;
 use super::DemoContext;
 use super::requester::Requester;
 
-/// The arguments of a job that computes until it is cancelled, so that a machine of any speed shows
-/// the same.
+/// The arguments of a job that runs until it is cancelled, so that the demo behaves the same on
+/// slow and fast machines.
 const ENDLESS: &str = "--rerun --timeout 10m -- loop";
 /// Timeout for each change of the host's jobs, in microseconds, and the polling interval.
 const CHANGE_TIMEOUT_US: u64 = 120_000_000;

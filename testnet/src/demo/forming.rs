@@ -63,7 +63,7 @@ pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
             .iter()
             .flat_map(|sector| &sector.clusters)
     };
-    let said = ready
+    let notice = ready
         .statuses
         .iter()
         .map(|status| status.replay.as_str())
@@ -79,7 +79,7 @@ pub fn run(stage: &DemoContext<'_>, ready: &Ready) -> Result<Forming> {
         sectors: ready.tree.sectors.len(),
         leads: clusters().filter(|cluster| cluster.lead.is_some()).count(),
         clusters: clusters().count(),
-        replay: said.unwrap_or(REPLAY).to_owned(),
+        replay: notice.unwrap_or(REPLAY).to_owned(),
     };
 
     let console = &stage.details;

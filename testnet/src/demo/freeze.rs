@@ -1,4 +1,5 @@
-//! The demo step that the operator pauses all agents with a freeze and resumes them with a thaw.
+//! The demo step in which the operator pauses all agents with a freeze and resumes them with a
+//! thaw.
 
 use std::time::Duration;
 
@@ -60,7 +61,8 @@ impl FreezeDrill {
 
 /// Freezes the whole mesh, waits until all agents have paused, and thaws it.
 pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
-    // A resumed testnet also has the ids of programs that were attached earlier.
+    // Count only hosted agents. A resumed testnet also lists the ids of programs that were attached
+    // earlier.
     let statuses: Vec<Status> = stage.ask_all(&routes::STATUS)?;
     let agents: u64 = statuses
         .iter()

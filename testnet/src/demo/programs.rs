@@ -2,8 +2,8 @@
 //! logs.
 //!
 //! Each program is attached with `mesh30k agent attach --on-event`, and needs only `sh` and `date`.
-//! The step checks that the report is true, and not that the machine is fast: a late start passes,
-//! and a missed event is followed by one with more lead time.
+//! The step checks that the report is true, not that the machine is fast. A late start passes, and
+//! after a missed event it sends another with more lead time.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -69,18 +69,21 @@ impl ProgramRun {
             .events
             .iter()
             .flatten()
-            .filter_map(|it| Some(format!("{} {}", it.name, it.fault()?)));
+            .filter_map(|program| Some(format!("{} {}", program.name, program.fault()?)));
         let missed = self
             .events
             .last()
             .into_iter()
             .flatten()
-            .filter(|it| !it.has_succeeded());
+            .filter(|program| !program.has_succeeded());
         faults
-            .chain(
-                missed
-                    .map(|it| format!("{} did not complete its action: {}", it.name, it.result())),
-            )
+            .chain(missed.map(|program| {
+                format!(
+                    "{} did not complete its action: {}",
+                    program.name,
+                    program.result()
+                )
+            }))
             .collect()
     }
 }
@@ -198,7 +201,7 @@ pub fn run(stage: &DemoContext<'_>) -> Result<ProgramRun> {
 fn send_events(stage: &DemoContext<'_>, subscribers: &mut [Subscriber]) -> Result<ProgramRun> {
     let to = subscribers
         .iter()
-        .map(|it| it.runner.name().parse::<Recipient>())
+        .map(|subscriber| subscriber.runner.name().parse::<Recipient>())
         .collect::<Result<Vec<_>, _>>()?;
     let mut request = EventRequest {
         to,
@@ -304,8 +307,8 @@ fn compare(
     Ok(comparisons)
 }
 
-/// Returns [`Comparison::logged_us`] for one event. The `date` of BusyBox and of older macOS has no
-/// `%N`.
+/// Returns [`Comparison::logged_us`] for one event. An entry is `None` if `date` does not support
+/// `%N`, as on BusyBox and older macOS.
 fn logged_errors_us(log: &str, event: &str, at_us: i64) -> Vec<Option<i64>> {
     let error_us = |time: &str| {
         let (seconds, fraction) = time.trim().split_once('.')?;

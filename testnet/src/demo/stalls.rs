@@ -45,12 +45,11 @@ pub fn failures(cascades: &[Cascade], is_ci: bool) -> Vec<String> {
     let mut hits = 0;
     let mut enrolled = 0;
     for cascade in cascades {
-        let excused = cascade
-            .score()
-            .causes
-            .get(&MissCause::WokenLate)
-            .filter(|_| cascade.void);
-        hits += cascade.within_10ms + excused.copied().unwrap_or(0);
+        hits += cascade.within_10ms;
+        if cascade.void {
+            let causes = &cascade.score().causes;
+            hits += causes.get(&MissCause::WokenLate).copied().unwrap_or(0);
+        }
         enrolled += cascade.enrolled;
     }
 

@@ -76,9 +76,9 @@ impl Score {
         // If both an agent and its standby released the same work, count only the earlier release.
         let mut first: BTreeMap<AgentId, &ReleaseRow> = BTreeMap::new();
         for row in rows {
-            let known = first.entry(row.agent).or_insert(row);
-            if row.error_us < known.error_us {
-                *known = row;
+            let earliest = first.entry(row.agent).or_insert(row);
+            if row.error_us < earliest.error_us {
+                *earliest = row;
             }
         }
 
@@ -115,10 +115,10 @@ impl Score {
         }
 
         let missing = score.total.missing();
-        let contradicted = conflicts.min(missing);
+        let in_conflict = conflicts.min(missing);
         for (cause, count) in [
-            (MissCause::Conflict, contradicted),
-            (MissCause::Silent, missing - contradicted),
+            (MissCause::Conflict, in_conflict),
+            (MissCause::Silent, missing - in_conflict),
         ] {
             if count > 0 {
                 *score.causes.entry(cause).or_default() += count;

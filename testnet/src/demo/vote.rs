@@ -152,7 +152,7 @@ pub fn open(stage: &DemoContext<'_>, times: Option<VotingTimes>) -> Result<OpenV
 
 /// Waits until the proposal is executed and prints its effect.
 pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
-    let row = executed(stage, vote.proposal)?;
+    let row = wait_until_settled(stage, vote.proposal)?;
     let premium_after = premium(stage)?;
     let run = VoteRun {
         executed: row.status == ProposalStatus::Executed,
@@ -198,7 +198,7 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
 }
 
 /// Polls until the proposal is settled or overdue. Returns its latest state.
-fn executed(stage: &DemoContext<'_>, proposal: ProposalId) -> Result<ProposalRow> {
+fn wait_until_settled(stage: &DemoContext<'_>, proposal: ProposalId) -> Result<ProposalRow> {
     loop {
         let row = stage.alice.client().proposal(proposal)?.row;
         let deadline = row

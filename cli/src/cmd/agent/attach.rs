@@ -106,11 +106,11 @@ pub(crate) struct Attach {
     allow: Vec<String>,
     /// Block answers that fail this output check: secrets, pii, max_bytes=N, schema=FILE,
     /// regex=PATTERN or agent=NAME. Repeat the option for several checks. It turns streaming off.
-    #[arg(long, value_name = "RULE", value_parser = checks::pinned)]
+    #[arg(long, value_name = "RULE", value_parser = checks::with_absolute_path)]
     block: Vec<String>,
     /// Deliver answers that fail this output check, but report them. The rules are those of
     /// --block.
-    #[arg(long, value_name = "RULE", value_parser = checks::pinned)]
+    #[arg(long, value_name = "RULE", value_parser = checks::with_absolute_path)]
     flag: Vec<String>,
     /// Skill to offer: run, infer or review
     /// [default: run for a program, infer for a model, review for a person]
@@ -166,7 +166,8 @@ impl Attach {
             _ => self.name()?,
         };
 
-        // A person is asked a trial question only on request. A tool could have effects.
+        // A person gets a trial question only with `--trial-input`. An MCP server gets no trial,
+        // because its tools could have side effects.
         let has_trial =
             !self.no_trial && !definition.person && !definition.mcp && definition.takes_tasks();
         let input = match self.trial_input {
@@ -188,11 +189,11 @@ impl Attach {
     }
 
     fn name(&self) -> Result<AgentName, UsageError> {
-        let of_model = self
+        let model_name = self
             .model
             .as_deref()
             .and_then(|model| agent_name_of(model).ok());
-        let name = self.name.or(self.person).or(of_model).ok_or_else(|| {
+        let name = self.name.or(self.person).or(model_name).ok_or_else(|| {
             UsageError(format!(
                 "a model's name must have 1 to {MODEL_ID_BYTES_MAX} bytes of printable text"
             ))
@@ -209,10 +210,6 @@ impl Attach {
     fn definition(&self, session: &Session) -> Result<Definition> {
         checks::parse(&self.block, &self.flag)?;
 
-        let allowed = self.allow.iter().map(|who| {
-            who.parse::<Allowed>()
-                .or_else(|_| session.account(who).map(Allowed::Account))
-        });
         let input_schema = self.input_schema.as_deref().map(read_schema).transpose()?;
 
         Ok(Definition {
@@ -229,7 +226,7 @@ impl Attach {
             api_key_file: self.api_key_file.clone(),
             context: self.context,
             person: self.person.is_some(),
-            allow: Some(allowed.collect::<Result<_>>()?),
+            allow: Some(parse_allow(session, &self.allow)?),
             block: self.block.clone(),
             flag: self.flag.clone(),
             skill: self.skill,
@@ -243,14 +240,26 @@ impl Attach {
     }
 }
 
+/// Parses the values of `--allow`: `anyone`, `owner`, a member's name or an account.
+pub(in crate::cmd) fn parse_allow(session: &Session, callers: &[String]) -> Result<Vec<Allowed>> {
+    callers
+        .iter()
+        .map(|caller| {
+            caller
+                .parse::<Allowed>()
+                .or_else(|_| session.account(caller).map(Allowed::Account))
+        })
+        .collect()
+}
+
 fn read_schema(file: &Path) -> Result<InputSchema> {
     let text = read_text(file, checks::SCHEMA_FILE_BYTES_MAX)?;
     let schema = text.parse::<InputSchema>().map_err(anyhow::Error::from);
     schema.map_err(|error| UsageError(format!("cannot use {}: {error:#}", file.display())).into())
 }
 
-/// Returns the name that an MCP server gives itself. It must not replace a saved agent, because the
-/// user did not choose it.
+/// Returns the name that an MCP server reports for itself. Fails if a saved agent has that name,
+/// because the user did not choose to replace that agent.
 fn name_of_server(session: &Session, program: &Program) -> Result<AgentName> {
     let (saved, _) = save::list(&session.client()?.as_owner()?)?;
     let name = ToolServer::ask_name(program)?;
@@ -264,7 +273,7 @@ fn name_of_server(session: &Session, program: &Program) -> Result<AgentName> {
 
 /// Attaches an agent without a backend, and prints its token.
 fn attach_manual(session: &Session, name: AgentName, definition: &Definition) -> Result<Output> {
-    let owner = runner::patient_owner(session, definition)?;
+    let owner = runner::long_timeout_owner(session, definition)?;
     let declared = definition.declaration(name, owner.status()?.kind, None)?;
     let declared = Declaration {
         lease_ms: MANUAL_LEASE_MS,

@@ -13,7 +13,7 @@ use crate::exit::UsageError;
 pub(super) const SCHEMA_FILE_BYTES_MAX: u64 = 256 << 10;
 
 /// Makes the path in `schema=FILE` absolute, because a saved agent may start in another directory.
-pub(super) fn pinned(rule: &str) -> std::io::Result<String> {
+pub(super) fn with_absolute_path(rule: &str) -> std::io::Result<String> {
     let Some(file) = rule.strip_prefix("schema=") else {
         return Ok(rule.to_owned());
     };

@@ -31,15 +31,15 @@ const LEASE_MS: u64 = 15_000;
 const PUBLIC_PRICE: Uftns = Uftns(10_000);
 pub(in crate::cmd) const TIMEOUT_S: u64 = 600;
 pub(in crate::cmd) const TIMEOUT_S_MAX: u64 = 604_800;
-/// The default number of slots of a model whose server does not tell its own.
+/// Default number of slots for a model whose server does not report a number.
 pub(in crate::cmd) const MODEL_SLOTS: u16 = 4;
-/// The most slots that a model gets by default. A node has 256 for all its agents.
+/// Cap on a model's default number of slots. A node has 256 slots for all its agents.
 const MODEL_SLOTS_MAX: u16 = 64;
 const API_KEY_BYTES_MAX: u64 = 8 << 10;
-const HEAD: &str = "# A saved agent. The node starts it, and restarts it when this file changes.\n\
+const FILE_HEADER: &str = "# A saved agent. The node starts it, and restarts it when this file changes.\n\
                     # The keys match the options of `mesh30k agent attach`.\n";
 
-/// What runs an agent's calls, and on which terms.
+/// An agent's backend (a program, a model or a person) and its settings, such as price and timeout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Definition {
@@ -156,7 +156,7 @@ impl Definition {
 
     /// Parses a definition. The error is one line, because `agent list` shows it.
     fn parse(text: &str) -> Result<Self, DefinitionError> {
-        let it: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
+        let definition: Self = toml::from_str(text).map_err(|error: toml::de::Error| {
             let before = error
                 .span()
                 .and_then(|span| text.get(..span.start))
@@ -167,24 +167,30 @@ impl Definition {
             }
         })?;
 
-        let kinds = [!it.command.is_empty(), it.model.is_some(), it.person];
+        let kinds = [
+            !definition.command.is_empty(),
+            definition.model.is_some(),
+            definition.person,
+        ];
         if kinds.into_iter().filter(|is_set| *is_set).count() != 1 {
             return Err(DefinitionError::NotOneKind);
         }
-        if it.resident && it.command.is_empty() {
+        if definition.resident && definition.command.is_empty() {
             return Err(DefinitionError::ResidentWithoutCommand);
         }
-        if it.mcp && (it.command.is_empty() || it.resident || it.skill.is_some()) {
+        if definition.mcp
+            && (definition.command.is_empty() || definition.resident || definition.skill.is_some())
+        {
             return Err(DefinitionError::McpCombination);
         }
-        if !(1..=TIMEOUT_S_MAX).contains(&it.timeout_s) {
+        if !(1..=TIMEOUT_S_MAX).contains(&definition.timeout_s) {
             return Err(DefinitionError::Timeout {
-                timeout_s: it.timeout_s,
+                timeout_s: definition.timeout_s,
             });
         }
-        it.check_subscription(true)?;
+        definition.check_subscription(true)?;
 
-        Ok(it)
+        Ok(definition)
     }
 
     /// Checks that the agent can act on events, if it subscribes to them.
@@ -210,29 +216,29 @@ impl Definition {
     /// Returns the text of the agent's file. It pins the program's path, working directory and
     /// `PATH`, and a model server's API key, because the node may start in another environment.
     pub(super) fn to_file_text(&self) -> Result<String> {
-        let mut it = self.clone();
-        if let Some(path) = it.command.first_mut() {
+        let mut saved = self.clone();
+        if let Some(path) = saved.command.first_mut() {
             let located = Program::locate(path)?;
             *path = located
                 .to_str()
                 .with_context(|| format!("{} is not valid UTF-8", located.display()))?
                 .to_owned();
-            it.directory =
+            saved.directory =
                 Some(std::env::current_dir().context("cannot read the working directory")?);
-            it.environment.extend(
+            saved.environment.extend(
                 std::env::var("PATH")
                     .ok()
                     .map(|folders| ("PATH".to_owned(), folders)),
             );
         }
 
-        if let Some(file) = &mut it.api_key_file {
+        if let Some(file) = &mut saved.api_key_file {
             *file = std::path::absolute(&file)?;
         } else if let Some(key) = self.api_key()? {
-            it.environment.insert(API_KEY_VARIABLE.to_owned(), key);
+            saved.environment.insert(API_KEY_VARIABLE.to_owned(), key);
         }
 
-        let text = format!("{HEAD}{}", toml::to_string(&it)?);
+        let text = format!("{FILE_HEADER}{}", toml::to_string(&saved)?);
         if text.len() as u64 > DEFINITION_BYTES_MAX {
             let bytes = text.len();
             bail!(UsageError(format!(
@@ -343,7 +349,7 @@ impl Definition {
         kind: NetworkKind,
         found: Option<&Found>,
     ) -> Result<Declaration> {
-        let usual = if self.model.is_some() {
+        let default_skill = if self.model.is_some() {
             Skill::Infer
         } else if self.person {
             Skill::Review
@@ -364,7 +370,7 @@ impl Definition {
             .transpose()
             .context("invalid spending limit")?;
 
-        let skill = self.skill.unwrap_or(usual);
+        let skill = self.skill.unwrap_or(default_skill);
         let slots = found.map_or(1, |found| {
             found
                 .facts
@@ -373,8 +379,7 @@ impl Definition {
                 .min(MODEL_SLOTS_MAX)
         });
 
-        // Clients use the name that the owner typed: the model's, unless the agent has a name of
-        // its own.
+        // Clients address the model by its ID, unless the owner gave the agent a different name.
         let id = self
             .model
             .clone()
@@ -441,7 +446,8 @@ pub(in crate::cmd) fn restrict_to_owner(file: &Path) -> Result<()> {
     let located: Located = toml::from_str(&text)?;
     match located.allow {
         Some(callers) => text.replace_range(callers.span(), OWNER),
-        // At the end of the file, the key could fall into a table.
+        // Insert the key after the leading comments. At the end of the file, it could become part
+        // of a TOML table.
         None => {
             let lines = text.split_inclusive('\n');
             let comments = lines.take_while(|line| line.starts_with('#'));

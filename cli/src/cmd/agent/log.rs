@@ -14,8 +14,8 @@ use crate::render::{Output, emit};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Prints the log at the route `path`. With `--follow` and `--json`, it prints one object per line
-/// instead of one array.
+/// Prints the log from the endpoint `log`. With `--follow` and `--json`, it prints one object per
+/// line instead of one array.
 pub(in crate::cmd) fn print_log(
     owner: &ApiClient,
     log: Endpoint<(), (), (), Vec<LogRow>>,

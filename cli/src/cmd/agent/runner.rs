@@ -46,8 +46,9 @@ enum End {
     Failed(anyhow::Error),
 }
 
-/// Returns an owner's client that can wait for a registration or a trial.
-pub(super) fn patient_owner(session: &Session, definition: &Definition) -> Result<ApiClient> {
+/// Returns a client with the owner's token, whose timeout is long enough for a registration and a
+/// trial.
+pub(super) fn long_timeout_owner(session: &Session, definition: &Definition) -> Result<ApiClient> {
     Ok(session
         .client()?
         .with_new_timeout(definition.timeout() + REGISTER_TIMEOUT)
@@ -83,7 +84,7 @@ pub(super) fn run(
     parent: Parent,
 ) -> Result<Output> {
     let client = session.client()?;
-    let owner = patient_owner(session, definition)?;
+    let owner = long_timeout_owner(session, definition)?;
     let kind = owner.status()?.kind;
 
     let found = definition.find_model()?;
@@ -134,7 +135,7 @@ pub(super) fn run(
     );
 
     // Serve on worker threads, until the first reason to stop arrives.
-    let (why, is_detached) = thread::scope(|scope| {
+    let (reason, is_detached) = thread::scope(|scope| {
         if let Some(tools) = &tools {
             scope.spawn(|| tools.supervise(&server.is_stopping));
         }
@@ -146,18 +147,18 @@ pub(super) fn run(
         }
         if let Some(program) = &resident {
             scope.spawn(|| {
-                let it = Resident::new(
+                let supervisor = Resident::new(
                     program,
                     owner.base(),
                     &attached.token,
                     &declared,
                     &server.is_stopping,
                 );
-                let why = match it.supervise() {
+                let reason = match supervisor.supervise() {
                     Ok(()) => End::Detached,
                     Err(error) => End::Failed(error),
                 };
-                drop(end.try_send(why));
+                drop(end.try_send(reason));
             });
         } else {
             for _ in 0..declared.slots {
@@ -168,14 +169,14 @@ pub(super) fn run(
             }
         }
 
-        let why = ends.recv().unwrap_or(End::Stopped);
+        let reason = ends.recv().unwrap_or(End::Stopped);
         server.is_stopping.store(true, Ordering::Relaxed);
         if let Some(subscriber) = &subscriber {
             subscriber.stop();
         }
         let is_detached =
-            matches!(why, End::Detached) || server.client.call(routes::WORK_DETACH).is_ok();
-        (why, is_detached)
+            matches!(reason, End::Detached) || server.client.call(routes::WORK_DETACH).is_ok();
+        (reason, is_detached)
     });
 
     // Print only after the child processes have exited. Writing to a closed stdout terminates this
@@ -183,7 +184,7 @@ pub(super) fn run(
     if is_detached {
         announce(format!("{name} is detached"));
     }
-    if let End::Failed(error) = why {
+    if let End::Failed(error) = reason {
         Err(error)
     } else {
         Ok(Output::empty())
@@ -232,7 +233,8 @@ fn start_tools(
     Ok(Some(Arc::new(server)))
 }
 
-/// Returns what runs the agent's calls, and what would act on its events.
+/// Returns the backend that runs the agent's calls, and the actor for its events if it can have
+/// one.
 fn backend(
     definition: &Definition,
     found: Option<Found>,
@@ -272,7 +274,7 @@ fn introduce(
     input: Option<&str>,
 ) -> Result<()> {
     let row = owner.call(routes::AGENT.at(&name))?;
-    let state = trial::introduce(session, owner, &row, definition, input)?.word();
+    let state = trial::introduce(session, owner, &row, definition, input)?.label();
     let mut out = Output::new(&row);
     out.line(format!(
         "{name} is {state} until Ctrl-C. In another terminal:"

@@ -16,7 +16,7 @@ use mesh30k_runtime::private_file;
 use mesh30k_types::agent_name::AgentName;
 
 use super::definition::Definition;
-use super::runner::{REGISTER_TIMEOUT, patient_owner};
+use super::runner::{REGISTER_TIMEOUT, long_timeout_owner};
 use super::trial;
 use crate::exit::{ExitCode, ProgramExit, RefusedError};
 use crate::files::read_if_present;
@@ -36,7 +36,7 @@ pub(super) fn run(
     input: Option<&str>,
 ) -> Result<Output> {
     let text = definition.to_file_text()?;
-    let owner = patient_owner(session, definition)?;
+    let owner = long_timeout_owner(session, definition)?;
     if let Some(found) = definition.find_model()? {
         announce(found.summary());
     }
@@ -49,7 +49,7 @@ pub(super) fn run(
         let row = wait_until_attached(owner, name, revision)?;
         let readiness = trial::introduce(&session, owner, &row, &definition, input.as_deref())?;
         Ok((
-            readiness.word(),
+            readiness.label(),
             wait_until_attached(owner, name, revision)?,
         ))
     })?;
@@ -107,7 +107,8 @@ fn install<T: Send + 'static>(
 /// Returns the data directory of the node that `owner` talks to. Fails unless this user can write
 /// settings there.
 pub(in crate::cmd) fn local_data_dir(owner: &ApiClient) -> Result<PathBuf> {
-    // Through a tunnel, the directory that the node names is on another machine.
+    // Compare the token with the local one. Through a tunnel, the node's data directory would be on
+    // another machine.
     if ApiClient::new(owner.base()).token().ok() != Some(owner.token()?) {
         bail!(RefusedError(
             "saving writes to the node's data directory; run this on the node's machine, as the \
@@ -151,8 +152,8 @@ pub(super) fn list(owner: &ApiClient) -> Result<(Vec<SavedRow>, Vec<AttachedRow>
 /// Waits until the node runs this revision of the agent's file. The process of an earlier revision
 /// has detached by then.
 fn wait_until_attached(owner: &ApiClient, name: AgentName, revision: Hash) -> Result<AttachedRow> {
-    let begun = monotonic();
-    while Duration::from_millis(monotonic().since_ms(begun)) < REGISTER_TIMEOUT {
+    let started_at = monotonic();
+    while Duration::from_millis(monotonic().since_ms(started_at)) < REGISTER_TIMEOUT {
         let (saved, attached) = list(owner)?;
         if let Some(saved) = saved
             .into_iter()

@@ -1,6 +1,6 @@
 //! `mesh30k agent sdk`: the part of the Python package that agents use, as a single file.
 
-/// The modules for agents. Each comes after those that it uses when it is loaded.
+/// The modules for agents, in dependency order.
 const MODULES: [&str; 10] = [
     include_str!("../../../sdk/mesh30k/__init__.py"),
     include_str!("../../../sdk/mesh30k/_errors.py"),

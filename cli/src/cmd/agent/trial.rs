@@ -31,7 +31,7 @@ const SHOWN_CHARS_MAX: usize = 66;
 const FAILED: &str =
     "the trial failed (change its input with --trial-input TEXT, or skip it with --no-trial)";
 
-/// Whether callers were seen to be able to find a new agent.
+/// Whether a new agent appeared in the registry, where callers look it up, before the wait ended.
 #[derive(Clone, Copy)]
 pub(in crate::cmd) enum Readiness {
     Ready,
@@ -39,7 +39,7 @@ pub(in crate::cmd) enum Readiness {
 }
 
 impl Readiness {
-    pub(super) const fn word(self) -> &'static str {
+    pub(super) const fn label(self) -> &'static str {
         match self {
             Self::Ready => "ready",
             Self::Unlisted => "attached",
@@ -166,7 +166,7 @@ fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
     } else {
         row.skill.capabilities()
     };
-    let order = FindParams {
+    let search = FindParams {
         capability: Vec::from_iter(wanted.names()).join(","),
         cluster: Some(cluster),
         n: Some(FOUND_MAX),
@@ -174,7 +174,7 @@ fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
     };
 
     Ok(client
-        .call(routes::FIND_AGENTS.query(&order))?
+        .call(routes::FIND_AGENTS.query(&search))?
         .iter()
         .any(|found| (found.agent, found.name) == (row.agent, Some(row.name))))
 }
@@ -205,6 +205,7 @@ fn run(owner: &ApiClient, row: &AttachedRow, input: &str) -> Result<()> {
     Ok(())
 }
 
+/// Returns `text` on one line, truncated to [`SHOWN_CHARS_MAX`] characters.
 fn shown(text: &str) -> String {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let more = if text.chars().count() > SHOWN_CHARS_MAX {

@@ -65,11 +65,11 @@ pub(super) fn run(
     let requests = answers.add_lines(file::read(path)?);
     let requests = requests.into_iter().map(&complete).collect();
 
-    let place = std::path::absolute(path)?;
+    let absolute_path = std::path::absolute(path)?;
     let settings = identity(&complete(RequestBody::default()));
     let name = Hash::derive(
         "mesh30k ask journal v1",
-        &[place.as_os_str().as_encoded_bytes(), &settings],
+        &[absolute_path.as_os_str().as_encoded_bytes(), &settings],
     );
     let journal = cache_folder("answers")?.join(name.to_string());
     let (mut batch, saved) = Batch::<Value>::open(journal, requests, None)?;

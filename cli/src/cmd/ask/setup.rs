@@ -1,8 +1,8 @@
 //! First-run setup: offers to start a node and to serve a model, if a question has neither.
 //!
-//! A step is an ordinary command. In a terminal, the user confirms it; elsewhere, the error names
-//! it. It runs as a child process, so that its results stay out of the answer on stdout, and its
-//! signal handlers end with it.
+//! Each setup step is an ordinary `mesh30k` command. In a terminal, the user confirms the command.
+//! Without a terminal, the error message suggests it. The command runs as a child process, so that
+//! its output does not mix with the answer on stdout and its signal handlers end with it.
 
 use std::env;
 use std::process::{Command, Stdio};
@@ -29,8 +29,8 @@ const OLLAMA_PORT: u16 = 11_434;
 const LISTING_WAIT_MS: u64 = 15_000;
 const HOW_TO_STOP: &str = "To stop it, run `mesh30k node stop`.";
 
-/// Connects to the node. If `model` leaves the choice to this machine's node, first offers to set
-/// up what is missing.
+/// Connects to the node. If `model` is `council` or `auto` and the node is on this machine, first
+/// offers to set up a missing node or model.
 pub(super) fn connect(session: &Session, args: &RequestArgs, model: &str) -> Result<Pool> {
     if ![COUNCIL, AUTO].contains(&model) || session.uses_other_node() {
         return Pool::connect(session, args);
@@ -62,14 +62,14 @@ fn create_node(session: &Session, missing: &Error) -> Result<()> {
         "This machine has no node. It can start a private mesh of its own, in the background.\n\
          To use the models of an existing mesh instead, answer no and run `mesh30k join`.\n\
          Run {}?",
-        quoted(&init)
+        command_text(&init)
     );
     if !(is_interactive() && is_confirmed(&question)?) {
         let serve = StarterModel::for_this_machine(session)?.command();
         bail!(UsageError(format!(
             "{missing}. For a model on this machine, run {} and {}",
-            quoted(&init),
-            quoted(&serve)
+            command_text(&init),
+            command_text(&serve)
         )));
     }
 
@@ -105,8 +105,8 @@ fn restart_node(session: &Session, stopped: Error) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether the question has no model, and this machine's node has never been given one. In
-/// any other case, the gateway answers or says what is wrong.
+/// Returns whether no model is available and none has ever been configured on this machine's node.
+/// In any other case, the gateway answers or reports the problem.
 fn needs_model(session: &Session, pool: &Pool) -> Result<bool> {
     // A freeze hides the models.
     if !pool.trusted_models().is_empty() || !pool.status.freezes.is_empty() {
@@ -161,7 +161,7 @@ fn choose_model_command(session: &Session, pool: &Pool) -> Result<Vec<String>> {
             let attach = with_options(attach_command(&model, Some(server.as_str())));
             let question = format!(
                 "Ollama has the model {model}. {callers}\nRun {}?",
-                quoted(&attach)
+                command_text(&attach)
             );
             if is_confirmed(&question)? {
                 return Ok(attach);
@@ -171,7 +171,7 @@ fn choose_model_command(session: &Session, pool: &Pool) -> Result<Vec<String>> {
         let question = format!(
             "These downloads suit this machine:\n  {}\n{callers}\nRun {}?",
             starter.downloads()?.join("\n  "),
-            quoted(&serve)
+            command_text(&serve)
         );
         if is_confirmed(&question)? {
             return Ok(serve);
@@ -180,10 +180,10 @@ fn choose_model_command(session: &Session, pool: &Pool) -> Result<Vec<String>> {
 
     let mut advice = vec![
         "if a member should serve one, see `mesh30k model list` and `mesh30k status`".to_owned(),
-        format!("to download one, run {}", quoted(&serve)),
+        format!("to download one, run {}", command_text(&serve)),
         format!(
             "to use one of Ollama's, run {}",
-            quoted(&with_options(attach_command("NAME", None)))
+            command_text(&with_options(attach_command("NAME", None)))
         ),
     ];
     advice.extend(others);
@@ -228,24 +228,25 @@ fn lists_model(session: &Session) -> Result<bool> {
         .any(|row| row.model.may_chat() && (is_private || Some(row.host) == status.node)))
 }
 
-fn quoted(arguments: &[String]) -> String {
+/// Formats a command for a message, in backticks.
+fn command_text(arguments: &[String]) -> String {
     format!("`mesh30k {}`", arguments.join(" "))
 }
 
 /// Runs this program with `arguments`. Its progress and its error go to stderr.
 fn run(arguments: &[String]) -> Result<()> {
-    // The node keeps the working directory, and llama.cpp loads libraries from it. So it must not
-    // be the one in which the user happens to ask.
+    // Run in `/`, not in the user's current directory. The node inherits the working directory, and
+    // llama.cpp loads libraries from it.
     let status = Command::new(env::current_exe()?)
         .args(arguments)
         .current_dir("/")
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .status()
-        .with_context(|| format!("cannot run {}", quoted(arguments)))?;
+        .with_context(|| format!("cannot run {}", command_text(arguments)))?;
 
     let code = status.code().and_then(|code| u8::try_from(code).ok());
-    let code = code.with_context(|| format!("{} has ended ({status})", quoted(arguments)))?;
+    let code = code.with_context(|| format!("{} has ended ({status})", command_text(arguments)))?;
     ensure!(code == 0, ProgramExit(code));
     Ok(())
 }

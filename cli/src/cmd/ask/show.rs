@@ -17,8 +17,8 @@ use crate::units::{carbon, price};
 /// The sources show this much of each short answer.
 const ANSWER_CHARS_MAX: usize = 40;
 
-/// Returns an answer as JSON. `answer` is null after a tie, so that no script takes the tie's text
-/// for one.
+/// Returns an answer as JSON. `answer` is null after a tie, so that a script cannot mistake the
+/// description of the tie for an answer.
 pub(super) fn to_json(session: &Session, model: &str, answer: &ChatAnswer) -> Value {
     let model = author(model, answer);
     json!({
@@ -65,7 +65,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Breaks if stdout cannot be written.
+    /// Prints a progress event. Returns `Break` if stdout cannot be written.
     pub(super) fn print(&mut self, event: ChatProgress) -> ControlFlow<()> {
         if let ChatProgress::Text(text) = &event {
             self.bytes += text.len();
@@ -83,7 +83,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Ends the answer's last line. `answer` is absent if it has broken off.
+    /// Ends the answer's last line. `answer` is `None` if the request failed.
     pub(super) fn finish(mut self, answer: Option<&ChatAnswer>) -> Result<()> {
         if self.last.is_some_and(|last| last != '\n') {
             self.write("\n");

@@ -167,7 +167,8 @@ fn label(session: &Session, partner: &Partner) -> String {
     }
 }
 
-/// Continuation lines are indented, so that a message cannot pose as another speaker's.
+/// Prints a message after its speaker's name. Continuation lines are indented, so that a message
+/// cannot impersonate another speaker.
 fn paragraph(out: &mut Output, speaker: &str, text: &str) {
     let mut lines = text.trim_end().lines();
     out.line(format!("{speaker}: {}", lines.next().unwrap_or_default()));

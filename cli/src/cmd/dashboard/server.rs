@@ -146,11 +146,11 @@ fn routes(dashboard: Arc<DashboardState>) -> Router {
 /// Checks the token before the body is read, so that unauthenticated clients cannot tie up time or
 /// memory.
 async fn authorize(State(dashboard): Shared, request: Request, next: Next) -> Response {
-    let shown = request
+    let presented = request
         .headers()
         .get(header::AUTHORIZATION)
-        .map(|shown| blake3::hash(shown.as_bytes()));
-    if shown == Some(dashboard.authorization) {
+        .map(|presented| blake3::hash(presented.as_bytes()));
+    if presented == Some(dashboard.authorization) {
         return next.run(request).await;
     }
     problem(

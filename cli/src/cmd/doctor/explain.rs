@@ -97,14 +97,14 @@ impl Topic {
 
 fn lines(why: &Diagnosis, columns: usize) -> Vec<Line> {
     let mut lines = Vec::new();
-    for (place, finding) in why.findings.iter().enumerate() {
-        let head = match (place, finding.severity != Severity::Ok) {
+    for (index, finding) in why.findings.iter().enumerate() {
+        let head = match (index, finding.severity != Severity::Ok) {
             (0, true) => screen::label(Tone::Warn, "because"),
             (_, true) => screen::label(Tone::Warn, "and"),
             (0, false) => screen::label(Tone::Good, "no fault"),
             (_, false) => screen::label(Tone::Dim, "note"),
         };
-        let tone = if place == 0 {
+        let tone = if index == 0 {
             Tone::Strong
         } else {
             Tone::Plain

@@ -98,10 +98,10 @@ impl Repair {
             .steps
             .chunk_by(|one, other| one.action == other.action)
         {
-            let (well, others): (Vec<_>, Vec<_>) = steps
+            let (healthy, others): (Vec<_>, Vec<_>) = steps
                 .iter()
                 .partition(|step| step.outcome == HealOutcome::Healthy);
-            match well[..] {
+            match healthy[..] {
                 [] => {}
                 [only] => row(out, only),
                 [first, ..] => {
@@ -110,7 +110,7 @@ impl Repair {
                         out,
                         &HealStep::new(
                             first.action,
-                            format!("{} {subjects}", well.len()),
+                            format!("{} {subjects}", healthy.len()),
                             first.outcome,
                             detail,
                         ),

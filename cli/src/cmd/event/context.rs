@@ -23,9 +23,9 @@ use crate::units::size;
 /// Number of contexts per set of recipients that stay pinned, for rollbacks and for hosts that
 /// catch up.
 const PINNED_MAX: usize = 5;
-/// Marks a series of contexts to which no agent is known to have switched. They displace only each
-/// other.
-const ATTEMPTS: &str = "/attempt";
+/// Suffix of the pin series for contexts to which no agent is known to have switched. A separate
+/// series keeps failed attempts from evicting the contexts that were in use.
+const ATTEMPT_SUFFIX: &str = "/attempt";
 /// Maximum length of the recipients in a pin's name.
 const LABEL_CHARS_MAX: usize = 200;
 
@@ -43,7 +43,9 @@ pub(super) fn store(session: &Session, path: &Path, to: &[Recipient]) -> Result<
         .filter(|text| text.len() >= 4 && text.bytes().all(|digit| digit.is_ascii_hexdigit()));
     let files = match (path.metadata(), hash) {
         (Ok(_), _) => upload(&owner, path)?,
-        (Err(error), Some(hash)) if error.kind() == ErrorKind::NotFound => earlier(&owner, hash)?,
+        (Err(error), Some(hash)) if error.kind() == ErrorKind::NotFound => {
+            load_context(&owner, hash)?
+        }
         (Err(error), _) => {
             return Err(error).with_context(|| format!("cannot read {}", path.display()));
         }
@@ -51,7 +53,11 @@ pub(super) fn store(session: &Session, path: &Path, to: &[Recipient]) -> Result<
 
     let bytes = check_size(&files)?;
     let tree = owner.put_blob_bytes(&files.to_bytes())?;
-    pin(&owner, tree.hash, &format!("{}{ATTEMPTS}", series_for(to)))?;
+    pin(
+        &owner,
+        tree.hash,
+        &format!("{}{ATTEMPT_SUFFIX}", series_for(to)),
+    )?;
 
     let short = tree.hash.short();
     note(format_args!(
@@ -65,8 +71,12 @@ pub(super) fn store(session: &Session, path: &Path, to: &[Recipient]) -> Result<
     })
 }
 
-/// Pins a stored context as the current one, after an agent has switched to it.
-pub(super) fn keep(session: &Session, context: &ContextRef, to: &[Recipient]) -> Result<()> {
+/// Pins a stored context as the current one. Call this after an agent has switched to it.
+pub(super) fn pin_as_current(
+    session: &Session,
+    context: &ContextRef,
+    to: &[Recipient],
+) -> Result<()> {
     pin(
         &session.client()?.as_owner()?,
         context.tree.hash,
@@ -130,7 +140,8 @@ fn list(path: &Path) -> Result<LocalTree> {
     Ok([(name.to_owned(), LocalEntry::File(path.to_owned()))].into())
 }
 
-fn earlier(owner: &ApiClient, hash: &str) -> Result<Tree> {
+/// Loads the listing of a context that this node has sent before.
+fn load_context(owner: &ApiClient, hash: &str) -> Result<Tree> {
     let row = owner
         .blob(hash)
         .with_context(|| format!("{hash} is not a file, or a context that this node has sent"))?;
@@ -172,8 +183,8 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
 
     let was_used = existing
         .as_ref()
-        .is_some_and(|pin| !series_of(&pin.name).ends_with(ATTEMPTS));
-    if was_used && series.ends_with(ATTEMPTS) {
+        .is_some_and(|pin| !series_of(&pin.name).ends_with(ATTEMPT_SUFFIX));
+    if was_used && series.ends_with(ATTEMPT_SUFFIX) {
         return Ok(());
     }
 
@@ -186,7 +197,7 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
         .filter(|(name, other)| series_of(name) == series && *other != hash)
         .collect();
 
-    // The new name must sort last even if a clock was wrong.
+    // The new name must sort last, even if the clock was ahead when an earlier name was made.
     let newest_ms = older
         .last()
         .and_then(|(name, _)| name.rsplit_once('/')?.1.parse::<u64>().ok());

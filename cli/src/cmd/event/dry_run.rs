@@ -73,14 +73,14 @@ fn draw(plan: &PlanAnswer) -> Vec<String> {
 pub(super) fn share_ppm(text: &str) -> Result<u32, &'static str> {
     let ppm = text
         .strip_suffix('%')
-        .and_then(|number| fixed(number.trim_end(), 4))
+        .and_then(|number| parse_fixed_point(number.trim_end(), 4))
         .and_then(|ppm| u32::try_from(ppm).ok());
     ppm.filter(|ppm| (1..=ALL_AGENTS_PPM).contains(ppm))
         .ok_or("expected a percentage above 0 and at most 100, such as 99.9%")
 }
 
 /// Parses a decimal with at most `digits` decimal places into an integer scaled by `10^digits`.
-fn fixed(text: &str, digits: u32) -> Option<u64> {
+fn parse_fixed_point(text: &str, digits: u32) -> Option<u64> {
     let (whole, part) = text.split_once('.').unwrap_or((text, ""));
     let are_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     if whole.is_empty() || !are_digits(whole) || !are_digits(part) || part.len() > digits as usize {

@@ -14,7 +14,8 @@ use serde::Serialize;
 use crate::output::percent;
 use crate::render::Output;
 
-/// An event with more agents lists only those that missed T, failed or are still running.
+/// Maximum number of agents in the table. For a larger event, the report lists only the agents that
+/// missed T, failed or are still running.
 const TABLE_ROWS_MAX: usize = 32;
 /// Number of unnamed agents listed for each result. Named ones are all listed.
 const UNNAMED_MAX: usize = 10;
@@ -111,7 +112,8 @@ pub(super) fn output(
     Ok(out)
 }
 
-/// Returns whether an agent missed a context switch through absence, and not by declining it.
+/// Returns whether an agent missed a context switch because it was offline, unresponsive or frozen.
+/// An agent that declined the switch does not catch up.
 fn will_catch_up(row: &EventAgentRow) -> bool {
     use MissReason::{Frozen, NoAnswer, Offline};
     !row.has_acted()

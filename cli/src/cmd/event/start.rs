@@ -87,7 +87,8 @@ pub(super) fn run(
     }
 
     let plan = started.plan.clone();
-    // A program can still fail after the quorum has started.
+    // With attached programs, wait for the final report. A program can still fail after enough
+    // agents have started.
     let until = if plan.programs > 0 {
         Until::Complete
     } else {
@@ -103,7 +104,7 @@ pub(super) fn run(
         Ok(report) => {
             if let Some(sent) = &order.context
                 && report.acted > 0
-                && let Err(error) = context::keep(session, sent, &order.to)
+                && let Err(error) = context::pin_as_current(session, sent, &order.to)
             {
                 note(format_args!(
                     "cannot update the pins of the contexts: {error:#}"

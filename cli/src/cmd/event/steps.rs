@@ -54,13 +54,13 @@ pub(super) fn run(
 
     let mut out = Output::new(&result);
     let missed = result.steps.iter().filter(|step| !step.reached).count();
-    let noted = if missed == 0 {
+    let missed_note = if missed == 0 {
         String::new()
     } else {
         format!(", {missed} below the threshold")
     };
     out.line(format!(
-        "{}: {} steps{noted}",
+        "{}: {} steps{missed_note}",
         result.state,
         result.steps.len()
     ));

@@ -132,12 +132,12 @@ impl ListArgs {
     }
 }
 
-/// Returns whether an account can still vote, and neither it nor a delegate has.
+/// Returns whether an account has voting power and has not voted, directly or through a delegate.
 fn has_not_voted(voter: &VoterRow) -> bool {
     voter.choice.is_none() && voter.power.is_some_and(|power| power > 0)
 }
 
-/// States how the reader's accounts voted. It names them only if there are several.
+/// Describes how the user's accounts voted. The accounts are named only if there are several.
 fn own_votes(row: &ProposalRow, name: &dyn Fn(&AccountId) -> String) -> String {
     let mut votes = Vec::new();
     for voter in &row.voters {

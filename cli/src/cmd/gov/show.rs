@@ -118,7 +118,7 @@ impl View<'_> {
                     from_now(self.now, detail.opened_at)
                 )],
             ),
-            // The marker sets the proposer's text apart from the facts around it.
+            // Prefix each line with `>`, so that the proposer's text cannot imitate another field.
             (
                 "description",
                 detail

@@ -209,7 +209,7 @@ fn command(draft: &Draft, key: &str) -> Option<String> {
         .iter()
         .map(|change| format!("{}={}", change.parameter, change.value))
         .collect();
-    let [title, description] = [&draft.title, &draft.description].map(|text| quoted(text));
+    let [title, description] = [&draft.title, &draft.description].map(|text| double_quoted(text));
     Some(format!(
         "mesh30k gov propose parameters {title} {}{options} --description {description} --key \
          {key}",
@@ -218,6 +218,6 @@ fn command(draft: &Draft, key: &str) -> Option<String> {
 }
 
 /// Quotes text for a shell. Drops the characters that a shell would interpret inside double quotes.
-fn quoted(text: &str) -> String {
+fn double_quoted(text: &str) -> String {
     format!("\"{}\"", text.replace(['"', '$', '`', '\\', '!'], ""))
 }

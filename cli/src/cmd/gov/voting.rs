@@ -37,8 +37,8 @@ pub(crate) struct OnProposal {
     pub(super) by: Signer,
 }
 
-/// Sends a guardian's signal to cancel or enact a proposal, and says whether the guardians' act has
-/// taken effect.
+/// Sends a guardian's signal to cancel or enact a proposal, and reports whether the proposal is now
+/// canceled or in force.
 pub(super) fn signal(
     session: &Session,
     proposal: ProposalId,
@@ -50,7 +50,7 @@ pub(super) fn signal(
         return Ok(out);
     }
 
-    // The signal is final, so a failed lookup must not fail the command.
+    // The signal is already on the ledger, so a failed lookup must not fail the command.
     let Ok(detail) = session.client()?.proposal(proposal) else {
         return Ok(out);
     };
@@ -78,14 +78,14 @@ pub(super) fn delegate(
         Some(topic) => format!("the topic {topic}"),
         None => "all topics".to_owned(),
     };
-    let said = match delegate {
+    let message = match delegate {
         Some(name) => format!("delegated {topics} to {name}"),
         None => format!("revoked the delegation of {topics}"),
     };
     session.done(
         &by.key,
         Operation::DelegateVotes(DelegateVotes { to, topic }),
-        &said,
+        &message,
     )
 }
 

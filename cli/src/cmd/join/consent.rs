@@ -16,8 +16,8 @@ machines. The operating system keeps these native jobs from your files and the
 network. That is weaker than a virtual machine, so allow only people you trust.
 Allow all members to run native jobs on this machine?";
 
-/// Returns `settings` with the owner's answer. If nobody can be asked, nobody is allowed, and the
-/// question stays open.
+/// Returns `settings` with the owner's answer. Without a terminal, native jobs stay disallowed and
+/// no answer is saved, so a later interactive run asks.
 pub(super) fn with_answer(settings: Layers, kind: NetworkKind, screen: &Screen) -> Result<Layers> {
     let effective = with_environment(settings.clone())?;
     if effective.origin(NATIVE_ALLOW) != Origin::Default {

@@ -79,20 +79,20 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
 /// Gets the node in `folder` admitted, unless it is a member. Returns a network file with the
 /// token's addresses.
 fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Result<NetworkFile> {
-    let known = folder.genesis()?;
-    if let Some(other) = known
+    let saved_genesis = folder.genesis()?;
+    if let Some(other) = saved_genesis
         .as_ref()
         .filter(|genesis| genesis.context() != token.context)
     {
         bail!(folder.other_network(other));
     }
 
-    // The other members may be restarting too, and an application would wait for them until it
-    // times out.
+    // Do not apply again after a restart in place. The other members may be restarting too, and the
+    // application would wait for them until it times out.
     let is_restart = dir_before_restart().is_some_and(|dir| dir == folder.path());
-    let genesis = match known {
+    let genesis = match saved_genesis {
         Some(genesis) if is_restart || folder.holder().is_some() => genesis,
-        known => wait_for_admission(launch, folder, token, known)?,
+        saved_genesis => wait_for_admission(launch, folder, token, saved_genesis)?,
     };
 
     let members = BootstrapNode {
@@ -101,8 +101,8 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
     };
     let mut description = NetworkDescription::of(genesis, vec![members]);
     description.checkpoint = match folder.network()? {
-        // A member may be on a losing branch. With a new checkpoint, it could not start and resolve
-        // the fork.
+        // Do not give an existing member a new checkpoint. If it is on the losing branch of a fork,
+        // the checkpoint would keep it from starting, and so from resolving the fork.
         Some(saved) => saved
             .description()
             .checkpoint
@@ -137,13 +137,13 @@ fn trust_of(token: &InvitationToken) -> TokenTrust {
     }
 }
 
-/// Applies until a member decides or the token expires. `known` is the saved genesis if this
-/// machine has joined before.
+/// Applies until a member decides or the token expires. `saved_genesis` is set if this machine has
+/// joined before.
 fn wait_for_admission(
     launch: &Launch<'_>,
     folder: &NodeDir,
     token: &InvitationToken,
-    mut known: Option<Genesis>,
+    mut saved_genesis: Option<Genesis>,
 ) -> Result<Genesis> {
     let mut last_obstacle = String::new();
     let mut has_new_keys = false;
@@ -163,11 +163,11 @@ fn wait_for_admission(
             }
             Admission::Removed => {
                 set_aside(launch, folder)?;
-                known = None;
+                saved_genesis = None;
                 has_new_keys = true;
                 continue;
             }
-            Admission::OtherMesh if known.is_none() => bail!(RefusedError(
+            Admission::OtherMesh if saved_genesis.is_none() => bail!(RefusedError(
                 "the token's addresses now belong to another mesh; ask an operator for a new token"
                     .to_owned()
             )),
@@ -186,7 +186,7 @@ fn wait_for_admission(
         };
 
         // A member needs no admission, and its node finds the others when they return.
-        if let Some(genesis) = known.take() {
+        if let Some(genesis) = saved_genesis.take() {
             return Ok(genesis);
         }
         if TimeMs(wall_ms()) >= token.expires {

@@ -98,7 +98,8 @@ impl<'a> Launch<'a> {
         })
     }
 
-    /// Returns the directory in which this machine joins a network: --dir, or else one of its own.
+    /// Returns the node's directory: the one in `--dir`, or else the one that this machine claims
+    /// for the network.
     pub(super) fn choose_folder(
         &self,
         chain: ChainId,
@@ -111,7 +112,9 @@ impl<'a> Launch<'a> {
         // Invalid flags must leave no directory behind.
         self.node.over(node::with_environment(Layers::new())?)?;
         let (folder, finding) = claim::choose(&usual, invitation)?;
-        finding.inspect(|finding| self.screen.finding(finding));
+        if let Some(finding) = &finding {
+            self.screen.finding(finding);
+        }
         self.warn_of_second_node(&folder, chain);
         Ok(folder)
     }
@@ -140,7 +143,9 @@ impl<'a> Launch<'a> {
     /// Claims `folder` for this machine.
     pub(super) fn claim(&self, folder: &NodeDir, invitation: Option<PublicKey>) -> Result<()> {
         datadir::check_unoccupied(folder.path())?;
-        claim::take(folder, invitation)?.inspect(|moved| self.screen.finding(moved));
+        if let Some(moved) = claim::take(folder, invitation)? {
+            self.screen.finding(&moved);
+        }
         Ok(())
     }
 
@@ -202,7 +207,7 @@ impl<'a> Launch<'a> {
         if space.severity == Severity::Fail && folder.config_file().exists() {
             space.severity = Severity::Warn;
         }
-        screen.pass(&space)?;
+        screen.report_or_fail(&space)?;
         node::disk_space::wait(&config)?;
         if let Some(warning) = checks::network_file_system(&disk) {
             let remedy = "next time, set TMPDIR or --dir to a directory on a local disk";
@@ -213,13 +218,13 @@ impl<'a> Launch<'a> {
             });
         }
 
-        screen.pass(&checks::ports(&Port::inspect(&config, false)))?;
+        screen.report_or_fail(&checks::ports(&Port::inspect(&config, false)))?;
 
         // The checks have passed, so write the node's directory.
         self.claim(&folder, None)?;
         let account =
             KeyPolicy::single(folder.write(network, &settings)?.account().public()).account();
-        screen.pass(&checks::keys(&Keys::inspect(&config)))?;
+        screen.report_or_fail(&checks::keys(&Keys::inspect(&config)))?;
 
         let joined = JoinedNode {
             folder: folder.clone(),
@@ -259,7 +264,8 @@ impl<'a> Launch<'a> {
         Ok(Output::empty())
     }
 
-    /// Offers the background only for a new node, so that no restart waits for an answer.
+    /// Chooses between foreground and background. Only a new node asks the user, so that a restart
+    /// never blocks on a prompt.
     fn choose_mode(&self, folder: &NodeDir) -> Result<RunMode> {
         if self.wants_background {
             return Ok(RunMode::Background);
@@ -425,8 +431,8 @@ fn is_own_node_of(node: &JoinedNode, chain: ChainId) -> bool {
         && matches!(claim::Claim::of(&node.folder), Ok(Some(claim)) if claim.machine.is_this())
 }
 
-/// Returns the memory that a temporary member offers. It has no other user, so it keeps only a
-/// reserve for the node.
+/// Returns the memory that a temporary member offers to jobs: all of it, except a reserve for the
+/// node. Such a machine is assumed to have no other user.
 fn lent_memory_mib(config: &Config) -> u64 {
     let total_mib = Monitor::new(config, TimeMs(wall_ms()))
         .latest()

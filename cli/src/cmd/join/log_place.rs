@@ -6,7 +6,7 @@ use mesh30k_runtime::telemetry::{LogFormat, LogSettings};
 
 use crate::render::is_text_merged;
 
-/// Where the node's log goes.
+/// Where the node's log (stderr) goes, compared with the checklist (stdout).
 #[derive(Clone, Copy)]
 pub(super) enum LogPlace {
     Terminal,
@@ -15,7 +15,7 @@ pub(super) enum LogPlace {
     /// The socket that also gets the checklist. This is how systemd connects a service to its
     /// journal.
     Journal,
-    /// A place that gets no checklist.
+    /// A different file or pipe than the checklist's.
     Separate,
 }
 

@@ -42,9 +42,9 @@ impl Progress {
             .iter()
             .take_while(|step| step.severity == Severity::Ok)
             .count();
-        let news = steps.get(self.printed_steps..done).unwrap_or_default();
+        let new_steps = steps.get(self.printed_steps..done).unwrap_or_default();
 
-        if !news.is_empty() || (done > 0 && done == steps.len()) {
+        if !new_steps.is_empty() || (done > 0 && done == steps.len()) {
             *self = Self {
                 printed_steps: done,
                 ..Self::begin(now)
@@ -57,7 +57,7 @@ impl Progress {
             return ProgressAction::Diagnose;
         }
 
-        ProgressAction::Report(news)
+        ProgressAction::Report(new_steps)
     }
 
     /// Returns the failed checks and the first pending check in `findings`. Omits those that were
@@ -72,11 +72,11 @@ impl Progress {
 
         // Ignore digits, so that a message is not repeated when only its numbers change.
         let key = |finding: &Finding| finding.cause.replace(char::is_numeric, "");
-        let said = std::mem::replace(
+        let already_printed = std::mem::replace(
             &mut self.printed_problems,
             findings.iter().map(key).collect(),
         );
-        findings.retain(|finding| !said.contains(&key(finding)));
+        findings.retain(|finding| !already_printed.contains(&key(finding)));
         findings
     }
 }

@@ -79,11 +79,11 @@ impl ProgressReporter {
                 .iter()
                 .flat_map(|status| checks::steps(status, 0))
                 .collect();
-            let news = match progress.observe(monotonic(), &steps) {
+            let new_findings = match progress.observe(monotonic(), &steps) {
                 ProgressAction::Report(done) => done.to_vec(),
                 ProgressAction::Diagnose => progress.obstacles(self.diagnose()),
             };
-            for finding in &news {
+            for finding in &new_findings {
                 self.screen.finding(finding);
             }
 
@@ -117,18 +117,18 @@ impl ProgressReporter {
 
     /// Prints the node's status after it has joined.
     fn conclude(&self, client: &ApiClient, status: &Status) {
-        let holds = status
+        let pause_alerts = status
             .alerts
             .iter()
             .filter(|alert| matches!(alert.kind, Kind::Draining | Kind::Frozen));
-        for alert in holds {
+        for alert in pause_alerts {
             self.screen.finding(alert);
         }
 
-        let later = (self.config.agents.count as usize).saturating_sub(status.hosted_agents);
-        if later > 0 {
+        let deferred = (self.config.agents.count as usize).saturating_sub(status.hosted_agents);
+        if deferred > 0 {
             let reason = format!(
-                "{later} more will start automatically once this node has been active for \
+                "{deferred} more will start automatically once this node has been active for \
                  {PROVEN_DAYS} days"
             );
             self.screen
@@ -169,7 +169,7 @@ impl ProgressReporter {
                 .finding(&test_network::apply_for_seat(&self.config, token));
         }
 
-        // A founder gets instructions instead.
+        // The founder of a network gets instructions instead of the network's offers.
         if self.instructions.is_none() {
             for finding in offers::findings(client, status.node) {
                 self.screen.finding(&finding);

@@ -23,7 +23,8 @@ const NODE: &str = "node";
 pub(super) struct ScratchDir {
     root: PathBuf,
     pub(super) folder: NodeDir,
-    /// Unlike the node's own lock, this one is also held while the machine applies.
+    /// Lock on `root`. Unlike the node's own lock, it is also held while the machine applies for
+    /// membership.
     lock: Option<DirLock>,
 }
 
@@ -101,7 +102,8 @@ fn sweep(parent: &Path) -> Result<()> {
 }
 
 fn delete_if_abandoned(root: &Path) -> Result<()> {
-    // The claim is written after the lock is taken. Another machine's lock may not be visible here.
+    // Without a claim, the owner may not have taken the lock yet. Another machine's lock may not be
+    // visible here. In both cases, the directory may still be in use.
     let folder = NodeDir::at(&root.join(NODE))?;
     if !Claim::of(&folder)?
         .is_some_and(|claim| claim.machine.is_this() || claim.is_transferable(&folder))

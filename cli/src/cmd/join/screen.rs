@@ -26,7 +26,7 @@ impl Screen {
     }
 
     /// Prints a finding, or returns it as an error if it is a failure.
-    pub(super) fn pass(&self, finding: &Finding) -> anyhow::Result<()> {
+    pub(super) fn report_or_fail(&self, finding: &Finding) -> anyhow::Result<()> {
         anyhow::ensure!(finding.severity != Severity::Fail, "{finding}");
         self.finding(finding);
         Ok(())

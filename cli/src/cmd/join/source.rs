@@ -24,36 +24,38 @@ pub(super) enum Source {
 
 impl Source {
     /// Resolves the command-line argument. Without one, returns the first built-in network.
-    pub(super) fn named(word: Option<&str>) -> Result<Self, UsageError> {
-        Self::among(BUILT_IN.unwrap_or_default(), word)
+    pub(super) fn named(argument: Option<&str>) -> Result<Self, UsageError> {
+        Self::among(BUILT_IN.unwrap_or_default(), argument)
     }
 
-    fn among(built_in: &str, word: Option<&str>) -> Result<Self, UsageError> {
-        let known = || {
+    fn among(built_in: &str, argument: Option<&str>) -> Result<Self, UsageError> {
+        let networks = || {
             built_in
                 .split_whitespace()
                 .filter_map(|entry| entry.split_once('='))
         };
 
         // Check built-in names first, so that a local file cannot impersonate a built-in network.
-        if let Some((_, url)) = known().find(|(name, _)| word.is_none_or(|word| word == *name)) {
+        if let Some((_, url)) =
+            networks().find(|(name, _)| argument.is_none_or(|argument| argument == *name))
+        {
             return Ok(Self::Url(url.to_owned()));
         }
 
-        let wrong = match word {
+        let wrong = match argument {
             Some(url) if url.starts_with("https://") || url.starts_with("http://") => {
                 return Ok(Self::Url(url.to_owned()));
             }
             Some(path) if Path::new(path).exists() => return Ok(Self::File(path.into())),
-            Some(word) => format!("`{word}` is not a file, a URL or a built-in network"),
+            Some(argument) => format!("`{argument}` is not a file, a URL or a built-in network"),
             None => {
                 "this machine has joined no network yet, and this build has no built-in network"
                     .to_owned()
             }
         };
 
-        let names: String = known().map(|(name, _)| format!("{name}, ")).collect();
-        let restore = if word.is_none() {
+        let names: String = networks().map(|(name, _)| format!("{name}, ")).collect();
+        let restore = if argument.is_none() {
             ". After a lost disk, run `mesh30k node restore BACKUP` first"
         } else {
             ""
@@ -108,7 +110,7 @@ impl Source {
             );
         }
 
-        // Counting refuses the reserved key, which could overflow the stack of the parser.
+        // `count_values` rejects a reserved JSON key that could overflow the parser's stack.
         count_values(text.as_bytes()).with_context(|| format!("{place} is not a network file"))?;
         let file = NetworkFile::parse(&text)?;
         self.check_fingerprint(&file)?;

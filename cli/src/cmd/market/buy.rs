@@ -106,8 +106,8 @@ impl BuyArgs {
         Ok(wanted)
     }
 
-    /// Sends a transaction only after the seller's node has confirmed that it can deliver, and
-    /// never twice.
+    /// Pays for a blob and downloads it. Pays only after the seller's node has confirmed that it
+    /// can deliver, and not at all if the blob was already bought for this node.
     fn buy_blob(&self, session: &Session, row: &ListingRow, buyer: AccountId) -> Result<Output> {
         if let Some(path) = &self.out {
             check_new(path)?;
@@ -178,7 +178,8 @@ impl BuyArgs {
             is_directory: blob.is_directory,
             ..BlobPin::default()
         });
-        // The buyer keeps a model that this node has so far held only in order to serve it.
+        // The node may hold this model only to serve it, with a pin that ends with the listing. A
+        // bought model stays pinned.
         let pin = BlobPin {
             until_unlisted: None,
             ..pin

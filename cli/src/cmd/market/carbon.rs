@@ -203,7 +203,7 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     let from = args
         .last
         .map(|last| TimeMs(whole.time.0.saturating_sub(last.ms) / HOUR_MS * HOUR_MS));
-    let is_part = account.is_some() || from.is_some() || args.task.is_some();
+    let is_filtered = account.is_some() || from.is_some() || args.task.is_some();
     let wanted = whole.report().only(|key| {
         account.is_none_or(|account| account == key.requester)
             && from.is_none_or(|from| key.hour >= from)
@@ -226,7 +226,7 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
             "",
             mesh30k_terminal::columns(),
         ));
-    } else if is_part {
+    } else if is_filtered {
         out.lines(report::part_lines(&shown, from));
     } else {
         out.lines(report::lines(&shown));

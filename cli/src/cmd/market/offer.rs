@@ -261,7 +261,8 @@ impl Offer {
             });
             pin.is_directory = path.is_dir() || wrapper.is_some();
             pin.is_public |= name.is_some();
-            // The file may also be that of a model, and must outlast it.
+            // The file may also belong to a model. Keep it pinned even after that model is
+            // unlisted.
             pin.until_unlisted = None;
             add_once(&mut pin.listings, id);
             node.pin_blob(&hash, &pin)?;

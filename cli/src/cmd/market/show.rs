@@ -178,7 +178,9 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
         );
     }
 
-    if let Some(name) = program_name(&row.record).filter(|_| row.available > 0) {
+    if row.available > 0
+        && let Some(name) = program_name(&row.record)
+    {
         field("run", format!("mesh30k run {name}@{seller}"));
     }
     match item {
@@ -238,8 +240,8 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
     Ok(out)
 }
 
-/// Returns the command that calls a listed agent. A name that no agent can have is left out,
-/// because users paste this.
+/// Returns the command that calls a listed agent. The seller chose the name and users paste the
+/// command into a shell, so an invalid name is replaced with `AGENT`.
 pub(super) fn call(session: &Session, name: &str, listing: &Listing) -> String {
     let name = name
         .parse::<AgentName>()

@@ -60,8 +60,8 @@ impl Breaker {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let report = match self {
             Self::List => session.client()?.call(routes::HEALTH)?,
-            Self::Open { order, duration } => order.give(session, duration.ms)?,
-            Self::Close(order) => order.give(session, 0)?,
+            Self::Open { order, duration } => order.sign_and_send(session, duration.ms)?,
+            Self::Close(order) => order.sign_and_send(session, 0)?,
         };
         let mut out = Output::new(&report);
         let session = session.clone();
@@ -71,7 +71,7 @@ impl Breaker {
 }
 
 impl BreakerArgs {
-    fn give(self, session: &Session, open_for_ms: u64) -> Result<HealthReport> {
+    fn sign_and_send(self, session: &Session, open_for_ms: u64) -> Result<HealthReport> {
         let wallet = session.operator_wallet(&self.key)?;
         let order = wallet.order(BreakerCommand {
             scope: self.scope,
@@ -94,9 +94,9 @@ fn write_health(out: &mut Output, report: &HealthReport, now: TimeMs) {
         None => out.line("mode            none yet: the mesh is forming"),
     }
 
-    name(out, "silent sectors", &report.unresponsive);
-    name(out, "nodes down", &report.down);
-    name(out, "slow agents", &report.slow);
+    write_ids(out, "silent sectors", &report.unresponsive);
+    write_ids(out, "nodes down", &report.down);
+    write_ids(out, "slow agents", &report.slow);
 
     if report.breakers.is_empty() {
         return out.line("breakers        all closed");
@@ -123,7 +123,7 @@ fn write_health(out: &mut Output, report: &HealthReport, now: TimeMs) {
     );
 }
 
-fn name(out: &mut Output, label: &str, ids: &[impl Display]) {
+fn write_ids(out: &mut Output, label: &str, ids: &[impl Display]) {
     let named: Vec<String> = ids
         .iter()
         .take(NAMED_MAX)

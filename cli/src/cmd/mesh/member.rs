@@ -57,7 +57,7 @@ struct ListJson<'a> {
     pool: Option<&'a PoolUsage>,
 }
 
-/// What another member has on this machine.
+/// Another member's jobs and API token on this machine.
 struct LocalWork {
     jobs: usize,
     has_token: bool,
@@ -106,7 +106,7 @@ pub(crate) fn list_of(session: &Session) -> Result<(Status, MemberList)> {
 }
 
 /// Fails at once if a transaction could not become final, instead of letting it time out.
-pub(crate) fn must_make_blocks(members: &[MemberRow]) -> Result<(), RefusedError> {
+pub(crate) fn ensure_ledger_is_live(members: &[MemberRow]) -> Result<(), RefusedError> {
     match ledger_outage(members) {
         Some(outage) => Err(RefusedError(outage)),
         None => Ok(()),
@@ -155,9 +155,9 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
     }
 
     if !invitations.is_empty() {
-        let rows = invitations.iter().map(|it| {
-            let id = it.key.to_string().chars().take(8).collect();
-            let role = match it.role {
+        let rows = invitations.iter().map(|invitation| {
+            let id = invitation.key.to_string().chars().take(8).collect();
+            let role = match invitation.role {
                 InvitedRole::Member => "member",
                 InvitedRole::Operator => "operator",
                 InvitedRole::Temporary => "temporary",
@@ -165,8 +165,8 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
             vec![
                 id,
                 role.to_owned(),
-                it.uses_left.to_string(),
-                from_now(status.clock, it.expires),
+                invitation.uses_left.to_string(),
+                from_now(status.clock, invitation.expires),
             ]
         });
         out.line("");
@@ -230,7 +230,7 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
         session.operator_key(OPERATOR_KEY, "")?
     };
 
-    must_make_blocks(members)?;
+    ensure_ledger_is_live(members)?;
     let name = &member.name;
     let client = session.client()?;
     let work_before = LocalWork::of(session, node);
@@ -297,8 +297,8 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     Ok(out)
 }
 
-/// Waits briefly until the removed member has lost what it had on this machine, and says what has
-/// ended.
+/// Waits briefly until the removed member's jobs and token on this machine are gone, and reports
+/// them.
 fn report_ended(session: &Session, node: NodeId, before: &LocalWork, out: &mut Output) {
     let began = monotonic();
     while !LocalWork::of(session, node).is_ok_and(|work| work.jobs == 0 && !work.has_token) {

@@ -76,7 +76,7 @@ impl Report {
         out.table(
             &["SLI", "value", "SLO", "result", "samples"],
             &[1],
-            report.total.rows.iter().map(judged).collect(),
+            report.total.rows.iter().map(sli_cells).collect(),
         );
         out.line("Only events that reached a coordinator count. A silent agent counts as a miss.");
         if report.total.has_coordinator_outage() {
@@ -139,7 +139,7 @@ fn work(kind: &str, counts: WorkCounts) -> Vec<String> {
     ]
 }
 
-fn judged(row: &SliRow) -> Vec<String> {
+fn sli_cells(row: &SliRow) -> Vec<String> {
     let sample = match row.sli {
         Sli::Quorum | Sli::Cascade => "sector-event",
         Sli::Arrival | Sli::Predicted | Sli::Conflicts => "agent",

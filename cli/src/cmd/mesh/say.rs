@@ -94,8 +94,8 @@ pub(crate) fn parse(meaning: &Translation) -> Result<Cli, UsageError> {
         std::iter::once("mesh30k").chain(meaning.arguments.iter().map(String::as_str)),
     )
     .map_err(|error| {
-        let said = error.to_string();
-        let reason = said
+        let message = error.to_string();
+        let reason = message
             .lines()
             .next()
             .unwrap_or_default()
@@ -133,14 +133,14 @@ fn not_understood(grammar: &Grammar, sentence: &str) -> UsageError {
 /// Returns the names and summaries of the commands that are most similar to the sentence.
 pub(crate) fn nearest(grammar: &Grammar, sentence: &str) -> Vec<(String, String)> {
     let root = Cli::command();
-    let mut open: Vec<_> = root
+    let mut unvisited: Vec<_> = root
         .get_subcommands()
         .map(|command| (command.get_name().to_owned(), command))
         .collect();
-    let mut found = Vec::new();
+    let mut candidates = Vec::new();
 
-    while let Some((name, command)) = open.pop() {
-        open.extend(
+    while let Some((name, command)) = unvisited.pop() {
+        unvisited.extend(
             command
                 .get_subcommands()
                 .map(|below| (format!("{name} {}", below.get_name()), below)),
@@ -151,12 +151,12 @@ pub(crate) fn nearest(grammar: &Grammar, sentence: &str) -> Vec<(String, String)
             .unwrap_or_default();
         let similarity = grammar.similarity(sentence, &name, &help);
         if similarity > 0 && !command.has_subcommands() {
-            found.push((std::cmp::Reverse(similarity), name, help));
+            candidates.push((std::cmp::Reverse(similarity), name, help));
         }
     }
 
-    found.sort();
-    found
+    candidates.sort();
+    candidates
         .into_iter()
         .take(SUGGESTIONS)
         .map(|(_, name, help)| (name, help))

@@ -71,7 +71,8 @@ struct Added {
 impl AddArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.home_node()?;
-        // A mistake in the set or in a parent should show before a long transfer.
+        // Validate the question set and the parents first, so that a mistake fails before a long
+        // transfer.
         let set = self.check.as_deref().map(|set| open_set(session, set));
         let set = set.transpose()?;
         let provenance = self.provenance.resolve(session, &node)?;
@@ -104,7 +105,7 @@ impl AddArgs {
         if is_listed && !publication.provenance.parents.is_empty() {
             note("This file was added before, so its parents keep the shares that they have.");
         }
-        if let Some(replaced) = replaced.filter(|_| !is_listed) {
+        if !is_listed && let Some(replaced) = replaced {
             let old = node.listing(&replaced.listing.to_string(), None)?.record;
             publication.provenance = publication.provenance.for_replacement(&old)?;
         }
@@ -184,7 +185,8 @@ impl AddArgs {
         Ok(out)
     }
 
-    /// Fails unless the user has asked to replace `holder`, and may.
+    /// Fails unless the user passed `--replace` and is allowed to replace `holder`, the listing
+    /// that has the name now.
     fn check_may_replace(
         &self,
         session: &Session,
@@ -207,8 +209,8 @@ impl AddArgs {
         Ok(())
     }
 
-    /// Fails before a long transfer if the name is taken by a file that cannot be this one, which
-    /// has `size_bytes`.
+    /// Checks for a name conflict before a long transfer. The new file's hash is not known yet, but
+    /// a listing whose size differs from `size_bytes` must be another file.
     fn check_name_early(
         &self,
         session: &Session,
@@ -348,8 +350,8 @@ pub(super) fn from_hub(session: &Session, address: &str) -> Result<String> {
     Ok(name)
 }
 
-/// Returns the blob that names all the files, which must be on the node. Stores the directory if
-/// one is needed.
+/// Returns the model's root blob: its only file, or else a directory of its files, which this
+/// stores. The files must already be on the node.
 fn root_of(node: &ApiClient, files: &FileSet<BlobRef>) -> Result<BlobRef> {
     match files.parts[..] {
         [only] if files.projector.is_none() => Ok(only),
@@ -364,7 +366,8 @@ fn store(node: &ApiClient, inputs: &FileSet<Input>) -> Result<FileSet<BlobRef>> 
     })
 }
 
-/// Downloads, checks and stores the files. They stay in the cache if another attempt can use them.
+/// Downloads, checks and stores the files. If the download or the storing fails, the files stay in
+/// the cache for the next attempt. Invalid files are deleted.
 fn fetch_from_hub(
     hub: &Hub,
     node: &ApiClient,
@@ -408,7 +411,8 @@ fn fetch_from_mesh(
                 copy.name,
                 size(bytes)
             ));
-            // Only a file with the hub's checksums is used, so it is not a secret.
+            // Fall back to asking any node. That reveals only the hash of a file that the hub
+            // offers.
             let fetch = || {
                 node.fetch_blob(&hash, Some(copy.node))
                     .or_else(|_| node.fetch_blob(&hash, None))

@@ -4,12 +4,15 @@ use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::shell;
+
 /// The provider's name in the configuration of Codex and opencode.
 const PROVIDER: &str = "mesh30k";
 /// The variable from which Codex reads the token. Names that start with `MESH30K_` are settings of
 /// the node.
 const CODEX_KEY: &str = "MESH_API_KEY";
-/// opencode reserves the length of an answer in the context window. It gets this fraction.
+/// opencode reserves room for the answer in the context window. The answer's limit is the context
+/// size divided by this number.
 const ANSWER_DIVISOR: u64 = 4;
 
 /// A program that calls models.
@@ -119,8 +122,8 @@ pub(super) fn is_plain_name(name: &str) -> bool {
             .all(|letter| letter.is_alphanumeric() || "-_.,:/+@* ".contains(letter))
 }
 
-/// Codex reads no provider from its environment. A function leaves the user's configuration files
-/// unchanged.
+/// Returns a shell function that runs Codex with the provider as arguments. Codex cannot read a
+/// provider from its environment, and a function leaves the user's configuration files unchanged.
 fn codex_function(base: &str, connection: &Connection) -> String {
     // A JSON string is also a TOML string.
     let url = json!(base);
@@ -174,13 +177,7 @@ fn export(name: &str, value: &str) -> String {
 /// Quotes a word for a shell. Backslashes stay outside the quotes, because fish interprets them
 /// inside.
 fn quoted(word: &str) -> String {
-    format!(
-        "'{}'",
-        word.split('\\')
-            .map(|piece| piece.replace('\'', r"'\''"))
-            .collect::<Vec<_>>()
-            .join(r"'\\'")
-    )
+    Vec::from_iter(word.split('\\').map(shell::quote)).join(r"\\")
 }
 
 #[cfg(test)]

@@ -28,8 +28,8 @@ const ATTEMPTS_MAX: u32 = 6;
 /// Delay after a request that delivered nothing.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(1_000, 5_000);
 const BUFFER_BYTES: usize = 256 << 10;
-/// Two disks of the same size count as one if their free space differs by less than this. The
-/// node's reading is older.
+/// Two disks of the same size count as the same disk if their free space differs by less than this.
+/// The tolerance is needed because the node's reading is not current.
 const SAME_DISK_BYTES: u64 = 1 << 30;
 
 /// A file in the cache. It is locked against other processes until this value is dropped.
@@ -131,7 +131,8 @@ impl Download {
                         .with_context(|| self.write_failure(file))?;
                     anyhow!("the server sent no data")
                 }
-                // The first request of a download reports a wrong token at once.
+                // Do not retry a download's first request, so that an error such as a wrong token
+                // shows at once.
                 Err(error) if before == 0 && failures == 0 => return Err(error),
                 Err(error) => error,
             };
@@ -273,8 +274,9 @@ fn rest_of(hub: &Hub, file: &HubFile, start: u64) -> Result<io::Take<ureq::BodyR
     let is_partial = response.status() == 206;
     let mut body = response.into_body().into_reader();
     if !is_partial {
-        let mut known = Read::take(&mut body, start);
-        io::copy(&mut known, &mut io::sink()).context("the server cannot resume a download")?;
+        let mut already_received = Read::take(&mut body, start);
+        io::copy(&mut already_received, &mut io::sink())
+            .context("the server cannot resume a download")?;
     }
     Ok(body.take(file.bytes.saturating_sub(start)))
 }

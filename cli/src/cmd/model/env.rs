@@ -176,7 +176,8 @@ fn choose(mut models: Vec<ListedModel>, wanted: Option<&str>) -> Result<ListedMo
     })
 }
 
-/// The node keeps only the hash of a token, so it cannot return the previous one.
+/// Revokes the previous token and creates a new one. The node stores only a token's hash, so the
+/// previous token cannot be printed again.
 fn replace_token(
     node: &ApiClient,
     previous: Option<TokenRow>,

@@ -28,8 +28,8 @@ const DEFAULT_QUANTISATION: &str = "Q4_K_M";
 /// The precisions of a projector, the preferred one first.
 const PROJECTOR_PRECISIONS: [&str; 4] = ["f16", "bf16", "q8_0", "f32"];
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// ureq has no idle timeout. This limit on each response ends a stalled download, and a running one
-/// is resumed.
+/// Time limit for one response body. ureq has no idle timeout, so this limit ends a stalled
+/// download. A download that is still making progress resumes with a new request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 const SUGGESTED_FILES_MAX: usize = 30;
 
@@ -320,12 +320,12 @@ impl Address {
         models.sort_unstable_by_key(|path| (stem(path), *path));
         models.dedup_by(|later, first| is_part_of(later, first));
 
-        let mut found = models.clone();
-        found.retain(|model| self.selects(model, models.len() == 1));
+        let mut matching = models.clone();
+        matching.retain(|model| self.selects(model, models.len() == 1));
 
         let wanted = self.path.as_deref().or(self.quantisation.as_deref());
         let wanted = wanted.unwrap_or(DEFAULT_QUANTISATION);
-        bail!(UsageError(match found[..] {
+        bail!(UsageError(match matching[..] {
             [] if models.is_empty() =>
                 format!("{repo} has no GGUF file; use a repository whose name ends in -GGUF"),
             [] => format!(
@@ -337,7 +337,7 @@ impl Address {
             [first, second] if stem(first) == stem(second) => return Ok(first),
             _ => format!(
                 "{repo} has several {wanted}; use hf:{repo}/FILE with one of {}",
-                suggested(&found)
+                suggested(&matching)
             ),
         }))
     }
@@ -370,19 +370,19 @@ fn projector_for<'a>(model: &str, entries: &'a [Entry]) -> Result<Option<&'a str
         (folder(path) != folder(model), precision)
     };
 
-    let mut found: Vec<&str> = gguf_files(entries)
+    let mut projectors: Vec<&str> = gguf_files(entries)
         .filter(|path| is_projector(path))
         .collect();
-    let best = found.iter().copied().map(rank).min();
-    found.retain(|path| Some(rank(path)) == best);
+    let best = projectors.iter().copied().map(rank).min();
+    projectors.retain(|path| Some(rank(path)) == best);
 
     let advice = "the repository has several vision projectors; use --no-projector, or --projector \
         with one of";
     ensure!(
-        found.len() <= 1,
-        UsageError(format!("{advice} {}", suggested(&found)))
+        projectors.len() <= 1,
+        UsageError(format!("{advice} {}", suggested(&projectors)))
     );
-    Ok(found.pop())
+    Ok(projectors.pop())
 }
 
 fn gguf_files(entries: &[Entry]) -> impl Iterator<Item = &str> {

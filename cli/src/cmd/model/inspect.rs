@@ -1,4 +1,4 @@
-//! Checks that some GGUF files are together one whole model.
+//! Checks that a set of GGUF files forms one complete model.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -18,7 +18,8 @@ pub(super) struct Input {
 /// Returns the header of the first part, with the tensors of all parts.
 ///
 /// # Errors
-/// Fails with [`UsageError`] if a file is damaged, or does not belong in its place.
+/// Fails with [`UsageError`] if a file is damaged, or is not the part or projector that it should
+/// be.
 pub(super) fn inspect(files: &FileSet<Input>) -> Result<Header> {
     let headers = files.try_map(|Input { label, path }| {
         let file = File::open(path).with_context(|| format!("cannot read {label}"))?;

@@ -78,8 +78,10 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
         return Ok(out);
     }
 
-    // The advice for a search would ignore the models that do not match.
-    if let Some(advice) = list.advice.as_ref().filter(|_| words.is_empty()) {
+    // Omit the advice for a search, because it would ignore the models that do not match.
+    if words.is_empty()
+        && let Some(advice) = &list.advice
+    {
         out.line(&advice.headline);
         out.lines(&advice.reasons);
         out.line("");

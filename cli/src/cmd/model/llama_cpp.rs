@@ -22,9 +22,10 @@ use crate::output::note;
 /// The version that the tests use.
 const TAG: &str = "b9222";
 const RELEASES_URL: &str = "https://api.github.com/repos/ggml-org/llama.cpp/releases/tags";
-/// Names a mirror of GitHub's description of the release.
+/// Environment variable with the URL of a mirror of GitHub's release description.
 const URL_VARIABLE: &str = "MESH30K_LLAMA_RELEASE_URL";
-/// The folder in the user's data directory. The dot keeps it apart from those of networks.
+/// The folder in the user's data directory. A network's name cannot contain a dot, so no network's
+/// directory has this name.
 const FOLDER: &str = "llama.cpp";
 const ADVICE: &str = "install llama.cpp yourself, so that llama-server is in PATH";
 
@@ -113,7 +114,7 @@ impl Description {
     }
 }
 
-/// The names are those in the release workflow of llama.cpp.
+/// Returns the archive's name for a platform, as llama.cpp's release workflow names it.
 fn archive_name(os: &str, arch: &str) -> Option<String> {
     let platform = match (os, arch) {
         ("linux", "x86_64") => "ubuntu-x64",

@@ -25,7 +25,8 @@ pub(super) struct ProvenanceArgs {
     royalty: Option<u32>,
 }
 
-/// What the user has asked for. The default keeps the terms of an existing listing.
+/// The parents and the royalty that the user gave. The default value keeps an existing listing's
+/// terms.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Provenance {
     pub(super) parents: Vec<Parent>,
@@ -68,8 +69,8 @@ impl Provenance {
         !self.parents.is_empty() || self.royalty_ppm.is_some_and(|ppm| ppm > 0)
     }
 
-    /// Returns the terms of a new file that replaces `old`. They cannot be added later, so this fails
-    /// if the old ones would be dropped by omission.
+    /// Returns the terms for a new file that replaces the listing `old`. Fails if `old` has a
+    /// royalty or parents and the user gave neither, because terms cannot be added later.
     pub(super) fn for_replacement(&self, old: &Listing) -> Result<Self> {
         let old_ppm = old.terms.royalty_ppm;
         if *self == Self::default() && (old_ppm > 0 || !old.payees.is_empty()) {
@@ -117,7 +118,8 @@ impl Provenance {
     }
 }
 
-/// Returns the share of each parent that has none: an equal part of what the others leave.
+/// Returns the default share of a parent. The parents without an explicit share split the rest of
+/// the maximum equally.
 fn default_share_ppm(shares_ppm: &[Option<u32>]) -> u32 {
     let given_ppm: u64 = shares_ppm.iter().flatten().copied().map(u64::from).sum();
     let others = shares_ppm.iter().filter(|ppm| ppm.is_none()).count() as u64;

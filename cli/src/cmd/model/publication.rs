@@ -47,7 +47,8 @@ impl Publication {
         }
     }
 
-    /// Gives the name to these files. The ledger closes the listing of `holder`, which has it now.
+    /// Publishes the files under the model's name. `holder` is the listing that has the name now;
+    /// the ledger closes it.
     pub(super) fn publish(
         &self,
         session: &Session,
@@ -103,8 +104,8 @@ impl Publication {
         stored::by_id(node, &id.to_string()).context("the listing changed; try again")
     }
 
-    /// Shares the files for the listing `id`, which `open` opens. The node deletes them when no
-    /// listing needs them, unless the owner had pinned them.
+    /// Pins and shares the files for the listing `id`, and calls `open` to publish that listing.
+    /// The node deletes the files when the listing closes, unless the owner had pinned them.
     pub(super) fn pin(
         &self,
         node: &ApiClient,
@@ -113,14 +114,15 @@ impl Publication {
     ) -> Result<()> {
         let hash = self.blob.hash.to_string();
         let earlier = node.blob(&hash)?.pin;
-        let is_owners = earlier
+        let is_pinned_by_owner = earlier
             .as_ref()
             .is_some_and(|pin| pin.until_unlisted.is_none());
         let mut pin = BlobPin {
             name: self.name.clone(),
             is_directory: self.is_directory,
             is_public: true,
-            // The listing may still be closed, if the model was removed earlier.
+            // Do not tie the pin to the listing yet. The listing is still closed if the model was
+            // removed earlier.
             until_unlisted: None,
             ..earlier.unwrap_or_default()
         };
@@ -128,8 +130,9 @@ impl Publication {
         node.pin_blob(&hash, &pin)?;
 
         let opened = open();
-        // This also follows a failure, because a pin without a listing would pass for the owner's.
-        if !is_owners {
+        // Tie the pin to the listing even if `open` failed. Otherwise it would look like the
+        // owner's own pin, and never expire.
+        if !is_pinned_by_owner {
             node.pin_blob(
                 &hash,
                 &BlobPin {

@@ -45,8 +45,8 @@ fn find(session: &Session, node: &ApiClient, name: &str) -> Result<Option<ModelL
     }
 }
 
-/// Fails unless this node may close the model's listing. The ledger has the same rule, but only
-/// this message has names.
+/// Fails unless this node may close the model's listing. The ledger enforces the same rule, but
+/// this error names the publisher and the model.
 pub(super) fn check_may_close(
     session: &Session,
     node: &ApiClient,
@@ -58,7 +58,7 @@ pub(super) fn check_may_close(
         return Ok(());
     }
     let publisher = session.names().of(&model.seller);
-    let may = if node.status()?.kind.is_membership_closed() {
+    let authorized = if node.status()?.kind.is_membership_closed() {
         if node
             .call(routes::MEMBERS)?
             .members
@@ -72,7 +72,7 @@ pub(super) fn check_may_close(
         "that account"
     };
     bail!(RefusedError(format!(
-        "{publisher} has added the model {}, and only {may} can {action}",
+        "{publisher} has added the model {}, and only {authorized} can {action}",
         model.name
     )))
 }

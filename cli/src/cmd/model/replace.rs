@@ -55,15 +55,16 @@ enum Rejection {
 struct Comparison {
     session: Session,
     set: QuestionSet,
-    /// On a public network, anybody could serve these names, so the requests name this account.
+    /// This node's account, on a public network. Requests then use `NAME@ACCOUNT`, because anybody
+    /// could serve a model with the same name.
     own_if_public: Option<AccountId>,
     candidate_name: String,
     candidate_file: Hash,
     current: Option<ModelListing>,
 }
 
-/// Checks the files of `publication` on `set`, and gives them the name unless `current` is better.
-/// Without a current file, they only have to complete the check.
+/// Checks the files of `publication` on `set`, and publishes them under the model's name if they
+/// are at least as good as `current`. Without a current file, they only have to complete the check.
 pub(super) fn after_check(
     session: &Session,
     node: &ApiClient,
@@ -108,8 +109,8 @@ pub(super) fn after_check(
         )),
     })?;
 
-    // Nothing is withdrawn if this fails. The transaction may still become final, and the candidate
-    // and the model have one listing.
+    // Do not withdraw the candidate if this fails. The transaction may still become final, and
+    // withdrawing would then close the model's listing, which has the same id.
     let model = publication.publish(session, node, holder.as_ref())?;
 
     score.model.clone_from(name);
@@ -129,7 +130,8 @@ pub(super) fn after_check(
 impl Comparison {
     /// Returns the candidate's score if it passes.
     fn run(self) -> Result<Score> {
-        // A saved score could come from a faulty server, and would then let a worse file pass.
+        // Measure the current file again. A saved score could come from a faulty server, and would
+        // let a worse file pass.
         let mut current = None;
         if let Some(model) = &self.current {
             let score = self.score_of(&model.name, model.blob.hash).context(
@@ -170,7 +172,7 @@ impl Comparison {
         Ok(score)
     }
 
-    /// Measures the model `name`. Fails unless `file` has given the answers.
+    /// Scores the model `name`. Fails unless the answers came from the file with the hash `file`.
     fn score_of(&self, name: &str, file: Hash) -> Result<Score> {
         let model = address(name, self.own_if_public);
         let score = measure(&self.session, &self.set, &model, None)?;

@@ -56,8 +56,8 @@ pub(super) fn run(session: &Session, name: &str) -> Result<Output> {
     Ok(out)
 }
 
-/// Gets the files onto this node, unless it has them. Another member may have written the listing,
-/// so it must not make this node share a private blob.
+/// Fetches the files to this node, unless it has them. Accepts only public blobs: another member
+/// may have written the listing, and must not be able to make this node share a private blob.
 fn fetch(node: &ApiClient, model: &ModelListing) -> Result<()> {
     let hash = model.blob.hash.to_string();
     let row = stored::with_progress(node, model.blob.hash, model.size_bytes, || {

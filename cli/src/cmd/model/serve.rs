@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use mesh30k_agents_core::{AllowList, Allowed};
+use mesh30k_agents_core::AllowList;
 use mesh30k_api::models::{ServedModelRow, agent_name_of};
 use mesh30k_api::routes;
 use mesh30k_api::work::Accepted;
@@ -18,7 +18,7 @@ use serde_json::json;
 use super::hub::hub_address;
 use super::settings::{NodeSettings, await_listed, checked_arguments, run_trial};
 use super::{add, llama_cpp, stored};
-use crate::cmd::agent::{MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price};
+use crate::cmd::agent::{MODEL_SLOTS, TIMEOUT_S, TIMEOUT_S_MAX, default_price, parse_allow};
 use crate::exit::{RefusedError, UsageError};
 use crate::output::note;
 use crate::render::Output;
@@ -86,11 +86,7 @@ impl ServeArgs {
         // This also fails before any download if the settings cannot be saved.
         let kind = NodeSettings::read(session)?.node.status()?.kind;
 
-        let callers = self.allow.iter().map(|who| {
-            who.parse::<Allowed>()
-                .or_else(|_| session.account(who).map(Allowed::Account))
-        });
-        let callers: Vec<Allowed> = callers.collect::<Result<_>>()?;
+        let callers = parse_allow(session, &self.allow)?;
 
         let program = if self.download_llama {
             llama_cpp::install()?
@@ -171,7 +167,8 @@ fn select(
 ) -> Result<Vec<ModelListing>> {
     let mut models: Vec<ModelListing> = Vec::new();
     for name in given {
-        // An id comes first, so that a listing cannot take the id of another one as its name.
+        // Look for a listing id first, so that a model named like another listing's id cannot
+        // impersonate it.
         let model = if let Some(model) = stored::by_id(node, &name) {
             service.listings.insert(model.name.clone(), model.listing);
             model
@@ -233,8 +230,8 @@ fn confirm(
     Ok(names)
 }
 
-/// Returns whether this machine can confine the server. If it cannot, the owner must have chosen
-/// the models.
+/// Returns whether this machine can confine the server. If it cannot, fails unless the owner has
+/// named the models to serve.
 fn can_confine(is_named: bool) -> Result<bool> {
     let Err(error) = check_confinement() else {
         return Ok(true);

@@ -132,7 +132,7 @@ impl SetArgs {
                 Some(std::env::current_dir().context("cannot read the working directory")?);
         }
 
-        // A kind and arguments describe one file, so record which.
+        // The kind and the arguments are valid only for one model file, so record its hash.
         options.file = (options.kind.is_some() || !options.arguments.is_empty()).then_some(file);
 
         if let Some((context, cache)) = options.context_tokens.zip(options.cache_tokens) {
@@ -145,7 +145,8 @@ impl SetArgs {
     }
 }
 
-/// llama.cpp limits the context to that of the model's training.
+/// Warns if the loaded context is smaller than requested. llama.cpp caps it at the context size
+/// that the model was trained with.
 fn warn_of_smaller_context(node: &ApiClient, name: &str, wanted_tokens: Option<u32>) -> Result<()> {
     let here = node.status()?.node;
     let servers = node.call(routes::MODEL_SERVERS.query(&ModelParams { all: true }))?;

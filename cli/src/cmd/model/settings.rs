@@ -72,7 +72,8 @@ impl NodeSettings {
     }
 }
 
-/// Each new model may need a transaction.
+/// Makes the node reload its model settings. There is no timeout, because each new model may need a
+/// ledger transaction.
 fn reload(node: &ApiClient) -> Result<Vec<ServedModelRow>> {
     Ok(node.call_without_timeout(routes::RELOAD_MODELS)?)
 }

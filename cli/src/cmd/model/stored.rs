@@ -18,7 +18,7 @@ use crate::output::note;
 use crate::progress::Progress;
 use crate::session::{NODE_KEY, Session};
 
-/// Interval between two looks at the progress of a fetch.
+/// Interval between polls of a fetch's progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the best rated models, at most 500, whose name or description contains all `words`.
@@ -140,7 +140,7 @@ pub(super) fn with_progress<T>(
         let (_fetching, ended) = sync_channel::<()>(0);
         scope.spawn(move || {
             while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                // The fetch itself reports a node that fails.
+                // Ignore errors here. If the node fails, `fetch` reports it.
                 if let Ok(FetchProgress { received_bytes }) =
                     node.call(routes::FETCH_PROGRESS.at(&hash))
                 {

@@ -210,10 +210,10 @@ impl Introduction {
             } => (transport_key.0.as_slice(), addresses),
         };
 
-        let found = addresses.len();
+        let count = addresses.len();
         ensure!(
-            (1..=MAX_ADDRESSES).contains(&found),
-            "a node must have 1 to {MAX_ADDRESSES} addresses, but this one has {found}"
+            (1..=MAX_ADDRESSES).contains(&count),
+            "a node must have 1 to {MAX_ADDRESSES} addresses, but this one has {count}"
         );
 
         let peer = peer_of(key).context("the transport key is not a valid Ed25519 key")?;

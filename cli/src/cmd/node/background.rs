@@ -45,7 +45,7 @@ impl BackgroundNode {
         let output =
             File::create(&log).with_context(|| format!("cannot create {}", log.display()))?;
 
-        // `join` would move the node off the ports that this process has reserved for it.
+        // Use `node run`, because `join` would find the reserved ports busy and choose others.
         let mut command = Command::new(env::current_exe()?);
         command.args(["node", "run", "--config"]).arg(config);
         for setting in &settings {
@@ -63,7 +63,7 @@ impl BackgroundNode {
         Ok(Self { process, log })
     }
 
-    /// Says where the node runs, as a sentence without its subject.
+    /// Returns a phrase such as "runs in the background as pid 7, and logs to FILE".
     pub(crate) fn summary(&self) -> String {
         format!(
             "runs in the background as pid {}, and logs to {}",

@@ -41,8 +41,8 @@ use tempfile::TempDir;
 /// Maximum number of members' addresses that a backup adds to the bootstrap list.
 const CONTACTS_MAX: usize = 32;
 
-/// Writes a backup. This is safe while the node runs, because it only appends to a file or replaces
-/// it atomically.
+/// Writes a backup. This is safe while the node runs, because the node only appends to its files or
+/// replaces them atomically.
 pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Result<Output> {
     let config = layers(Some(config_file), &[])?.finish()?;
     let keys = keys_of(&config)?;
@@ -105,7 +105,8 @@ fn add_node(
     let dir = &config.node.data_dir;
     archive.add_file(Path::new(GENESIS_FILE), &config.network.genesis)?;
 
-    // Files refer to the ledger and to blobs, so copy those later.
+    // Copy the plain files first. They refer to the ledger and to blobs, which must therefore be at
+    // least as new.
     let replacements = spare::replacements(dir)
         .with_context(|| format!("checking the files in {}", dir.display()))?;
     let unadopted = unadopted_checkpoints(dir, identity).unwrap_or_else(|error| {
@@ -171,8 +172,8 @@ fn add_store(archive: &mut ArchiveWriter<impl Write>, dir: &Path) -> Result<()> 
     )
 }
 
-/// Creates a private directory below `parent`. The node's next start deletes one that is left in
-/// its data directory.
+/// Creates a private temporary directory in `parent`. If one is left behind in the data directory,
+/// the node deletes it at its next start.
 fn scratch_in(parent: &Path) -> Result<TempDir> {
     let owner_only = fs::Permissions::from_mode(0o700);
     Ok(tempfile::Builder::new()
@@ -201,10 +202,11 @@ fn members(config: &Config) -> Vec<MemberRow> {
 fn portable(settings: Layers, members: &[MemberRow]) -> Result<String> {
     let mut settings = settings.without("node.data_dir").without("network.genesis");
     let others = members.iter().filter(|member| !member.is_self);
-    let contacts = others.flat_map(|it| {
-        it.addresses
+    let contacts = others.flat_map(|member| {
+        member
+            .addresses
             .iter()
-            .map(move |address| format!("{address}/p2p/{}", it.peer_id))
+            .map(move |address| format!("{address}/p2p/{}", member.peer_id))
     });
     let contacts: Vec<String> = contacts.take(CONTACTS_MAX).collect();
     if !contacts.is_empty() {

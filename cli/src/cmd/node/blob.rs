@@ -189,7 +189,8 @@ impl PinArgs {
         }
 
         pin.is_directory = row.is_directory;
-        // The owner's pin outlasts the model for which the node has fetched the blob.
+        // Make the pin permanent, even if the node had pinned the blob only while a model is
+        // listed.
         pin.until_unlisted = None;
         pin.name = self.name.unwrap_or(pin.name);
         if let Some(copies) = self.copies {
@@ -219,7 +220,7 @@ impl PinArgs {
     }
 }
 
-/// Warns before a pin is removed that the buyers of its listings depend on.
+/// Warns if the blob is sold on the market, because buyers cannot download it once it is unpinned.
 fn note_if_sold(node: &ApiClient, hash: &str) {
     for listing in node
         .blob(hash)

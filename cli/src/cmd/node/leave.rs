@@ -87,8 +87,8 @@ fn await_handover(client: &ApiClient, node: NodeId) -> Result<()> {
     }
 }
 
-/// The new validators may need this node's copy of the last block of its epoch, until they have
-/// finalised their first.
+/// Waits for one more final block. Until the new validators have finalised their first block, they
+/// may need this node's copy of the previous epoch's last block.
 fn await_next_block(client: &ApiClient) -> Result<()> {
     let began = monotonic();
     let height = client.status()?.final_height;

@@ -113,7 +113,7 @@ impl Machine for Lookup {
     }
 }
 
-/// Also expands `~`, because an assistant starts the server without a shell.
+/// Makes a path absolute. Also expands `~`, because an assistant starts the server without a shell.
 fn absolute(given: PathBuf) -> Result<PathBuf> {
     let expanded = given
         .strip_prefix("~")

@@ -148,15 +148,15 @@ impl Step {
                 let statement = recovery::state(&node.read()?)?;
                 create(&path, &serde_json::to_string_pretty(&statement)?)?;
 
-                let said = &statement.statement;
+                let body = &statement.statement;
                 let mut out = Output::new(&statement);
                 out.line(format!(
                     "node {} is at final block {}, with {} blocks ordered after it; it will not \
                      vote in round {} again",
-                    said.node,
-                    said.last_final.height,
-                    said.tail.len(),
-                    said.round
+                    body.node,
+                    body.last_final.height,
+                    body.tail.len(),
+                    body.round
                 ));
                 out.line(format!(
                     "written to {}; next: mesh30k node recover order",
@@ -286,7 +286,7 @@ fn describe(order: &Restart) -> [String; 3] {
         .iter()
         .map(|seat| seat.node.to_string())
         .collect();
-    let said: Vec<String> = order
+    let stating_nodes: Vec<String> = order
         .statements
         .iter()
         .map(|one| one.statement.node.to_string())
@@ -305,7 +305,7 @@ fn describe(order: &Restart) -> [String; 3] {
         ),
         format!(
             "based on statements from validators {}; expires {}",
-            said.join(", "),
+            stating_nodes.join(", "),
             order.valid_until
         ),
     ]

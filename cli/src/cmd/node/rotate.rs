@@ -38,8 +38,8 @@ pub(super) fn rotate(config: &Config, keys: &Path) -> Result<Output> {
     let row = node.as_ref().map(LocalNode::row).transpose()?;
 
     // Finish a pending rotation before starting another.
-    let is_open = row.is_some_and(|row| !is_done(&row, newest.number()));
-    let generation = if is_open {
+    let is_pending = row.is_some_and(|row| !is_done(&row, newest.number()));
+    let generation = if is_pending {
         newest
     } else {
         identity
@@ -90,8 +90,9 @@ impl LocalNode {
             Err(ClientError::Unreachable { .. }) => return Ok(None),
             answered => answered?,
         };
-        let is_it = status.peer_id == identity.transport()?.public().to_peer_id().to_string();
-        Ok(is_it.then_some(Self(client)))
+        let is_same_node =
+            status.peer_id == identity.transport()?.public().to_peer_id().to_string();
+        Ok(is_same_node.then_some(Self(client)))
     }
 
     fn row(&self) -> Result<DutyRow> {

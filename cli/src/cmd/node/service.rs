@@ -162,7 +162,7 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     let previous =
         read_if_present(manager.file())?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if let Err(error) = manager.add(&text) {
-        // The error to report is the first one.
+        // Roll back. Ignore a failure of the rollback, so that the original error is reported.
         let _ = match previous {
             Some(text) => replace(manager.file(), &text),
             None => manager.discard(),
@@ -204,8 +204,8 @@ fn client_of(folder: &NodeDir) -> Result<ApiClient> {
     Ok(ApiClient::new(&config.api.listen.to_string()))
 }
 
-/// Fails if the unit of a release runs the node or is enabled. A second service would compete with
-/// it at each boot.
+/// Fails if the systemd unit from a release package runs this node or is enabled. A second service
+/// would compete with it at each boot.
 fn check_not_packaged(folder: &NodeDir) -> Result<()> {
     let Some(packaged) = PackagedUnit::of(folder) else {
         return Ok(());

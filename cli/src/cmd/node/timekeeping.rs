@@ -12,8 +12,8 @@ use mesh30k_runtime::clock::{self, Restart};
 use mesh30k_runtime::output::flush_log;
 use mesh30k_runtime::shared_tick;
 
-/// Passes mesh time to the new process. With a wrong system clock, it would otherwise restart
-/// again.
+/// Passes the offset of mesh time to the restarted process. Without it, a process with a wrong
+/// system clock would restart again.
 const OFFSET_VARIABLE: &str = "MESH30K_RESTART_OFFSET_US";
 const DIR_VARIABLE: &str = "MESH30K_RESTART_DIR";
 
@@ -33,8 +33,9 @@ pub(super) fn start() -> Result<()> {
     Ok(())
 }
 
-/// Keeps the node clock. Completes only if a restart fails.
-pub(super) async fn keep(data_dir: &Path) -> Error {
+/// Watches the system clock, and restarts the process if the time jumps back. Returns only if that
+/// restart fails.
+pub(super) async fn watch(data_dir: &Path) -> Error {
     loop {
         shared_tick::sleep(clock::CHECK_INTERVAL).await;
         if let Some(restart) = clock::check_system_clock() {
@@ -46,9 +47,11 @@ pub(super) async fn keep(data_dir: &Path) -> Error {
     }
 }
 
-/// Repeats this process's command under the same process id. For the node, this is a crash.
+/// Re-executes this process's command under the same process id. The node gets no graceful
+/// shutdown, so it recovers as after a crash.
 fn exec(restart: Restart, data_dir: &Path) -> Error {
-    // The real path keeps the name of the process, but an update may have replaced that file.
+    // Prefer the real path, which preserves the process name. Fall back if an update has replaced
+    // that file.
     let program = match env::current_exe()
         .and_then(std::fs::canonicalize)
         .or_else(|_| own_executable())

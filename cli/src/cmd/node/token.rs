@@ -206,7 +206,8 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
 fn save(session: &Session, url: &str) -> Result<Output> {
     let token = SavedToken::ask(url)?;
     let client = token.client()?;
-    // An empty upload changes nothing, and needs the same rights as a task.
+    // Validate the token with an empty upload, which changes nothing and needs the same rights as a
+    // task.
     client.call(routes::PREPARE_UPLOAD.with(&BlobRefs { blobs: Vec::new() }))?;
 
     let path = token.save()?;
@@ -275,7 +276,8 @@ fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Outpu
         .call(routes::TOKENS)?
         .iter()
         .any(|row| row.name == name);
-    // The node reports a name that is neither a token nor a member.
+    // If the name is neither a token nor a member, pass it on unchanged, so that the node reports
+    // the error.
     let name = if is_token {
         name
     } else {

@@ -77,12 +77,20 @@ fn describe(action: &Action, catalog: &Catalog) -> Page {
         field("denied", &format!("by `{entry}` in the node's policy"));
     }
 
-    let parameters = action.parameters.iter().map(|it| {
-        let required = if it.is_required { ", required" } else { "" };
-        let constant = if it.is_constant { ", constant" } else { "" };
+    let parameters = action.parameters.iter().map(|parameter| {
+        let required = if parameter.is_required {
+            ", required"
+        } else {
+            ""
+        };
+        let constant = if parameter.is_constant {
+            ", constant"
+        } else {
+            ""
+        };
         format!(
             "{} ({}{required}{constant}): {}",
-            it.name, it.kind, it.summary
+            parameter.name, parameter.kind, parameter.summary
         )
     });
     page.list("Parameters", parameters, "none");

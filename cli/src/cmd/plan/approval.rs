@@ -1,4 +1,4 @@
-//! `plan simulate`, `approve`, `run` and `revoke`: the way from a file to a run.
+//! `plan simulate`, `approve`, `run` and `revoke`: the steps from a plan file to a running plan.
 
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
@@ -118,16 +118,16 @@ impl Approve {
         Ok(out)
     }
 
-    /// Stores a file, or finds a stored plan. A name is not enough, because a token can propose a
-    /// plan of any name.
+    /// Stores the plan's file on the node, or looks up a stored plan by its hash. Names are not
+    /// accepted, because any token can propose a plan with any name.
     fn load(&self, session: &Session, is_approval_enough: bool) -> Result<PlanDetail> {
         let target = &self.plan;
         let every = self.schedule.every.clone();
         let is_hash =
             (1..=64).contains(&target.len()) && target.bytes().all(|byte| byte.is_ascii_hexdigit());
 
-        // An assistant that may create files must not replace its proposal with a file that is
-        // named like the hash.
+        // An argument of 8 or more hex digits is always a hash, even if a file has that name.
+        // Otherwise an assistant that can create files could swap its proposal for such a file.
         if !is_hash
             || target.len() < 8 && (Path::new(target).is_file() || similar_file(target).is_some())
         {
@@ -153,7 +153,7 @@ impl Approve {
     }
 
     /// Shows the report, and approves the plan if the owner agrees or has passed `--yes`. `verbs`
-    /// starts the question.
+    /// is the start of the question, such as "Approve and run".
     fn approve(
         &self,
         client: &ApiClient,
@@ -252,7 +252,11 @@ fn similar_file(target: &str) -> Option<PathBuf> {
 /// Says how a plan without an approval differs from the latest approved plan with the same name and
 /// folder.
 fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
-    let plan = Some(&new.plan).filter(|plan| plan.approval.is_none())?;
+    let plan = &new.plan;
+    if plan.approval.is_some() {
+        return None;
+    }
+
     let rows = client.call(routes::PLANS).ok()?;
     let row = rows
         .iter()

@@ -80,8 +80,8 @@ fn has_changes(client: &ApiClient, run: &RunRow) -> bool {
     }
 }
 
-/// Returns the latest run that `is_suitable`, or else the latest run, which the node refuses with a
-/// reason.
+/// Returns the latest run that `is_suitable`. Without one, returns the latest run, so that the node
+/// can explain why it refuses that run.
 fn latest(runs: &[RunRow], target: &str, is_suitable: fn(&RunRow) -> bool) -> Result<RunRow> {
     let Some(run) = runs.iter().find(|run| is_suitable(run)).or(runs.first()) else {
         bail!("{target} has not run yet; see `mesh30k plan list`");
@@ -89,7 +89,8 @@ fn latest(runs: &[RunRow], target: &str, is_suitable: fn(&RunRow) -> bool) -> Re
     Ok(run.clone())
 }
 
-/// Lists the files that a command has changed. `lead` starts the line of a written file.
+/// Lists the files that a command has changed. `lead` is the verb for a written file, such as
+/// `wrote `.
 fn listing(update: &FolderUpdate, lead: &str) -> Output {
     let mut page = Page::new();
     for path in &update.written {

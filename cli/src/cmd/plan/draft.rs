@@ -62,7 +62,7 @@ pub(crate) struct Draft {
     budget: Option<Uftns>,
 }
 
-/// The node, and the folder of the plan.
+/// Checks and simulates drafts on the node, with `folder` as the plan's folder.
 struct Checker {
     client: ApiClient,
     folder: PathBuf,

@@ -62,14 +62,15 @@ impl Follower {
             ));
         }
         while is_active(&detail.run) {
-            self.attend(&detail)?;
+            self.update(&detail)?;
             detail = next_change(&self.client, &detail.run)?;
         }
         self.clear();
         self.finish(&detail)
     }
 
-    fn attend(&mut self, detail: &RunDetail) -> Result<()> {
+    /// Shows the run's state: asks or prints its open questions, and redraws the progress line.
+    fn update(&mut self, detail: &RunDetail) -> Result<()> {
         self.clear();
         if detail.questions.is_empty() && self.reason != detail.run.reason {
             self.reason.clone_from(&detail.run.reason);
@@ -178,7 +179,7 @@ impl Follower {
         let client = self.client.clone();
         let output = routes::RUN_OUTPUT.at(&self.id);
         Ok(Output::lazy(move || {
-            // A result that is binary or huge is left to `plan result`.
+            // A binary or very large result becomes null here. `plan result` can print it.
             let result = if has_result {
                 client.call_text(output).ok()
             } else {

@@ -181,10 +181,12 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
         page.entry("  ", reason);
     }
     let rows = plan.steps.iter().map(|step| {
-        let it = run.steps.get(&step.path).copied().unwrap_or_default();
+        let counts = run.steps.get(&step.path).copied().unwrap_or_default();
         [step.path.clone()]
             .into_iter()
-            .chain([it.total, it.done, it.skipped, it.failed].map(|it| it.to_string()))
+            .chain(
+                [counts.total, counts.done, counts.skipped, counts.failed].map(|n| n.to_string()),
+            )
             .collect()
     });
     page.table(

@@ -140,9 +140,16 @@ impl Prompter {
         run: &Hash,
         question: &Question,
     ) -> Result<()> {
-        // What was typed before the question appeared must not answer it.
+        // Discard input that was typed before the question appeared, so that it cannot answer it.
         let _ = tcflush(io::stdin(), QueueSelector::IFlush);
-        self.pending.take_if(|pending| pending.try_recv().is_ok());
+        if self
+            .pending
+            .as_ref()
+            .is_some_and(|line| line.try_recv().is_ok())
+        {
+            self.pending = None;
+        }
+
         page(question).note();
         while let Some(typed) = self.read(client, run, question)? {
             let Some(answer) = chosen(question, &typed) else {

@@ -119,10 +119,10 @@ fn programs(page: &mut Page, detail: &PlanDetail) {
 /// Shows the files of one input. The node refuses to run the plan if they differ from those that it
 /// has hashed.
 fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
-    let mut open = Vec::from_iter(input.hash.map(|_| PathBuf::from(&input.path)));
+    let mut unvisited = Vec::from_iter(input.hash.map(|_| PathBuf::from(&input.path)));
     for _ in 0..FILES_MAX {
-        let Some(path) = open.pop() else { return };
-        let Some(text) = visit(folder, &path, &mut open).transpose() else {
+        let Some(path) = unvisited.pop() else { return };
+        let Some(text) = visit(folder, &path, &mut unvisited).transpose() else {
             continue;
         };
 
@@ -134,7 +134,7 @@ fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
         }
     }
 
-    if !open.is_empty() {
+    if !unvisited.is_empty() {
         page.entry(
             "  NOT SHOWN: ",
             &format!("the other files in {}", folder.join(&input.path).display()),
@@ -142,9 +142,9 @@ fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
     }
 }
 
-/// Returns the text of a proposed file. For a directory, adds its entries to `open`, with the first
-/// one last.
-fn visit(folder: &Path, path: &Path, open: &mut Vec<PathBuf>) -> Result<Option<String>> {
+/// Returns the text of a proposed file. For a directory, pushes its entries onto the stack
+/// `unvisited`, so that they are popped in alphabetical order.
+fn visit(folder: &Path, path: &Path, unvisited: &mut Vec<PathBuf>) -> Result<Option<String>> {
     match ConfinedDir::open(
         folder,
         Rules {
@@ -156,9 +156,9 @@ fn visit(folder: &Path, path: &Path, open: &mut Vec<PathBuf>) -> Result<Option<S
     {
         Entry::Directory(directory) => {
             for name in directory.names()? {
-                open.push(path.join(name?));
+                unvisited.push(path.join(name?));
             }
-            open.sort_by(|left, right| right.cmp(left));
+            unvisited.sort_by(|left, right| right.cmp(left));
             Ok(None)
         }
         Entry::File(file) => {
@@ -329,8 +329,11 @@ fn consequences(page: &mut Page, simulation: &Simulation) {
 /// Returns one line for all disclosures with the same recipient and sources.
 fn disclosures(all: &[Disclosure]) -> impl Iterator<Item = String> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for it in all {
-        groups.entry((&it.to, &it.sources)).or_default().push(it);
+    for disclosure in all {
+        groups
+            .entry((&disclosure.to, &disclosure.sources))
+            .or_default()
+            .push(disclosure);
     }
 
     groups.into_iter().map(|((to, sources), group)| {
@@ -412,13 +415,20 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
         &format!("{} per run", budget.unwrap_or(plan.budget_uftns)),
     );
     match (&plan.approval, plan.may_run) {
-        (Some(it), true) => field(
+        (Some(approval), true) => field(
             "approval",
-            &format!("{} per run, until {}", it.budget_uftns, utc(it.expires)),
+            &format!(
+                "{} per run, until {}",
+                approval.budget_uftns,
+                utc(approval.expires)
+            ),
         ),
-        (Some(it), false) => field(
+        (Some(approval), false) => field(
             "approval",
-            &format!("needed; the last one was valid until {}", utc(it.expires)),
+            &format!(
+                "needed; the last one was valid until {}",
+                utc(approval.expires)
+            ),
         ),
         (None, true) => field("approval", "not needed, because of the node's policy"),
         (None, false) => field("approval", "needed"),

@@ -1,4 +1,4 @@
-//! Commands on a run that has started: `watch`, `logs`, `result`, `pause`, `resume` and `cancel`.
+//! Commands on a run that has started: `wait`, `logs`, `result`, `pause`, `retry` and `cancel`.
 
 use anyhow::{Result, ensure};
 use mesh30k_api::routes::{self, Endpoint};
@@ -54,7 +54,8 @@ pub(super) fn logs(session: &Session, target: Option<&str>) -> Result<Output> {
     }
 }
 
-/// Checks that an entry follows the one with this number and hash, and returns its own.
+/// Checks that `entry` follows the entry with this number and hash. Returns the number and hash of
+/// `entry`.
 fn verified(entry: &AuditEntry, (number, hash): (u64, Hash)) -> Result<(u64, Hash)> {
     let is_next = entry.number == number + 1 && entry.hash == entry.chain(&hash);
     ensure!(

@@ -17,9 +17,9 @@ use super::plan_file::PlanFile;
 use crate::cmd::task::reconnect::retrying;
 use crate::exit::UsageError;
 
-/// How long the node may hold a request for the next change.
+/// Timeout of a long poll for a run's next change.
 const POLL_MS: u64 = 5_000;
-/// The pause before such a request, so that a run with many calls does not exhaust the API's rate
+/// Delay before each long poll, so that a run with many calls does not exhaust the API's rate
 /// limit.
 const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
@@ -65,8 +65,8 @@ impl Selection {
             || self.runs.iter().any(|it| it.name == target);
 
         match ids[..] {
-            // A token chooses the names of its plans, so a name must not take the place of a
-            // printed id.
+            // An id of the printed length takes precedence over a name. Otherwise a token could
+            // name its plan after another plan's id.
             [id] if !is_name || target.len() >= id.short().len() => {
                 if self.runs.iter().any(|run| run.id == id) {
                     self.runs.retain(|run| run.id == id);
@@ -158,7 +158,8 @@ pub(super) const fn is_scheduled(plan: &PlanRow) -> bool {
     plan.next_run.is_some() || plan.problem.is_some()
 }
 
-/// Abbreviates a plan's hash. A token can try many plans, so this has more digits than other ids.
+/// Abbreviates a plan's hash to 16 digits. Other ids are shorter, but a token could brute-force a
+/// plan with the same short prefix.
 pub(super) fn abbreviated(hash: &Hash) -> String {
     format!("{:.16}", hash.to_string())
 }

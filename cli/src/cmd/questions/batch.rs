@@ -27,7 +27,7 @@ use crate::progress::Progress;
 
 /// A request that has no answer yet.
 struct Pending {
-    /// Its place among the requests of [`Batch::open`].
+    /// Index into the requests that were passed to [`Batch::open`].
     index: usize,
     key: Hash,
 }
@@ -36,7 +36,7 @@ struct Pending {
 pub(crate) struct Batch<T> {
     path: PathBuf,
     store: Store,
-    /// The file whose lock keeps a second command away from the journal, and its path.
+    /// The lock file that keeps a second command from using the journal, and its path.
     lock: (File, PathBuf),
     pending: Vec<Pending>,
     /// The request of each of `pending`.
@@ -44,9 +44,9 @@ pub(crate) struct Batch<T> {
     answers: PhantomData<T>,
 }
 
-/// The place of one request's answer. If nothing is saved there, the next run asks again.
+/// A handle for saving one request's answer. If no answer is saved, the next run asks again.
 pub(crate) struct Slot<'a, T> {
-    /// The request's place among those of [`Batch::open`].
+    /// Index into the requests that were passed to [`Batch::open`].
     pub(crate) index: usize,
     key: Hash,
     batch: &'a Batch<T>,
@@ -136,8 +136,8 @@ impl<T: Serialize + DeserializeOwned> Batch<T> {
         let mut progress = Progress::of_questions(label, requests.len());
         let mut answered = 0;
         let mut stop = None;
-        pool.ask_all(&requests, parallel, |place, result| {
-            let Pending { index, key } = self.pending[place];
+        pool.ask_all(&requests, parallel, |position, result| {
+            let Pending { index, key } = self.pending[position];
             let slot = Slot {
                 index,
                 key,
@@ -169,7 +169,7 @@ impl<T: Serialize + DeserializeOwned> Batch<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Slot<'_, T> {
-    /// Returns when the answer is on disk.
+    /// Saves the answer, and returns once it is on disk.
     pub(crate) fn save(self, answer: &T) -> Result<()> {
         let mut changes = store::Batch::default();
         changes.put_json(Table::Answers, self.key.as_bytes(), answer)?;
@@ -178,8 +178,8 @@ impl<T: Serialize + DeserializeOwned> Slot<'_, T> {
     }
 }
 
-/// Returns the parts of a request that can change its answer. A higher spending limit cannot, and
-/// is a way to resume.
+/// Returns the parts of a request that can change its answer. The spending limit is not among them,
+/// so the user can raise it and resume.
 pub(crate) fn identity(request: &RequestBody) -> Vec<u8> {
     let thorough = request.value("mesh30k")["thorough"].clone();
     request.clone().with("mesh30k", &thorough).to_bytes()

@@ -22,7 +22,7 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// A line that is not empty.
 pub(crate) struct Line {
-    /// From 1.
+    /// The line number, starting at 1.
     pub(crate) number: usize,
     pub(crate) entry: Result<Entry, LineError>,
 }
@@ -34,11 +34,11 @@ pub(crate) struct Entry {
     pub(crate) request: RequestBody,
     /// The text of the last message.
     pub(crate) question: String,
-    /// Each of these is right.
+    /// The accepted answers. A reply that matches any of them is right.
     pub(crate) known_answers: Vec<String>,
 }
 
-/// The reason why a line is no question.
+/// The reason why a line is not a valid question.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LineError {
     #[error("it is not JSON (the error is at column {0})")]

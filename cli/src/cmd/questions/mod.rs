@@ -29,7 +29,8 @@ use super::task::request::payer::note_unattested;
 use crate::cmd::task::request::prefer_parser;
 use crate::session::Session;
 
-/// A token can have only so many requests in progress, and each needs a thread.
+/// Maximum number of concurrent questions. The node limits a token's concurrent requests, and each
+/// request needs a thread.
 const PARALLEL_MAX: u16 = 32;
 /// The pauses before a question is sent again to a busy model. They add up to about a minute.
 const BUSY_BACKOFF: Backoff = Backoff::from_millis(250, 16_000);
@@ -68,7 +69,8 @@ pub(crate) struct Pool {
 }
 
 impl RequestArgs {
-    /// Completes a request for `model`. A limit that the request already has stays.
+    /// Adds `model` and the options to a request. A `max_tokens` that the request already has takes
+    /// precedence.
     pub(crate) fn apply(
         &self,
         mut request: RequestBody,
@@ -90,9 +92,8 @@ impl RequestArgs {
             }
         }
 
-        if let Some(max_tokens) = self
-            .max_tokens
-            .filter(|_| request.raw("max_tokens").is_none())
+        if request.raw("max_tokens").is_none()
+            && let Some(max_tokens) = self.max_tokens
         {
             request.set("max_tokens", &max_tokens);
         }
@@ -108,13 +109,13 @@ impl RequestArgs {
 }
 
 impl ParallelArgs {
-    /// Returns the user's number, or else enough to fill this many slots.
+    /// Returns the value of `--parallel`, or else enough to fill `slots`.
     pub(crate) fn or_slots(&self, slots: u32) -> usize {
         self.parallel
             .map_or(slots.clamp(1, PARALLEL_MAX.into()) as usize, usize::from)
     }
 
-    /// Returns the user's number as the option of a later command.
+    /// Returns `--parallel=N` for a later command, if the user gave that option.
     pub(crate) fn to_option(&self) -> Option<String> {
         self.parallel.map(|number| format!("--parallel={number}"))
     }
@@ -208,8 +209,8 @@ impl Pool {
     /// Sends `requests`, `parallel` at a time, and passes each result to `on_result` with the
     /// request's index.
     ///
-    /// Once `on_result` breaks, no new request starts. It still gets the running ones, because they
-    /// are paid.
+    /// After `on_result` returns `Break`, no new request starts. It still gets the results of the
+    /// running requests, because those are paid for.
     fn ask_all(
         &self,
         requests: &[RequestBody],
@@ -226,7 +227,10 @@ impl Pool {
                         let Some(request) = requests.get(index) else {
                             return;
                         };
-                        if sender.send((index, self.ask_patiently(request))).is_err() {
+                        if sender
+                            .send((index, self.ask_retrying_if_busy(request)))
+                            .is_err()
+                        {
                             return;
                         }
                     }
@@ -240,7 +244,7 @@ impl Pool {
         });
     }
 
-    fn ask_patiently(&self, request: &RequestBody) -> Result<ChatAnswer, ClientError> {
+    fn ask_retrying_if_busy(&self, request: &RequestBody) -> Result<ChatAnswer, ClientError> {
         for retry in 0..BUSY_RETRIES {
             match self.client.chat(request) {
                 Err(error) if failure_code(&error) == Some(FailureCode::Busy) => {

@@ -1,9 +1,9 @@
 //! Lets a node without a model of its own use those of a test network's operators.
 //!
-//! The ledger says who the operators are, and which account owns a host. This is a rule of the
-//! commands, because they can say who reads the question. They name the accounts in the request, so
-//! the gateway's own default stays the same: an API client's prompt goes to no account that it has
-//! not named.
+//! The ledger says who the operators are, and which account owns a host. The fallback is
+//! implemented in the CLI, which can tell the user who will read the question. The CLI names the
+//! operators' accounts in the request. The gateway itself never sends a prompt to an account that
+//! the client has not named.
 
 use std::collections::BTreeSet;
 

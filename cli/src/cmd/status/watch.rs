@@ -47,14 +47,14 @@ pub(super) fn run(session: &Session) -> Result<Output> {
 
     let client = session.client()?;
     let session = session.clone();
-    let (news, inputs) = sync_channel(INPUTS_MAX);
-    on_signal(news.clone(), Input::Quit)?;
+    let (sender, inputs) = sync_channel(INPUTS_MAX);
+    on_signal(sender.clone(), Input::Quit)?;
 
     // This also installs a panic hook that restores the terminal.
     let mut terminal = ratatui::try_init().context("initialising the terminal")?;
-    let keys = news.clone();
+    let keys = sender.clone();
     thread::spawn(move || read_keys(&keys));
-    thread::spawn(move || follow(&session, client, &news));
+    thread::spawn(move || follow(&session, client, &sender));
 
     let shown = show(&mut terminal, &inputs);
     shown
@@ -76,7 +76,7 @@ fn show(terminal: &mut DefaultTerminal, inputs: &Receiver<Input>) -> io::Result<
             .into_iter()
             .chain(inputs.try_iter().take(INPUTS_MAX))
         {
-            if app.take(input, monotonic().0).is_break() {
+            if app.handle(input, monotonic().0).is_break() {
                 return Ok(());
             }
         }
@@ -114,44 +114,44 @@ fn read_keys(inputs: &SyncSender<Input>) {
 
 /// Follows the node's live stream, reconnecting for as long as the process runs.
 fn follow(session: &Session, mut client: ApiClient, inputs: &SyncSender<Input>) {
-    let tell = |input| drop(inputs.send(input));
+    let send = |input| drop(inputs.send(input));
     loop {
         thread::scope(|scope| {
             let client = &client;
             let (_listening, ended) = sync_channel(0);
-            scope.spawn(move || poll_pool(client, &ended, tell));
-            if let Err(error) = listen(client, tell) {
-                tell(Input::Lost(error));
+            scope.spawn(move || poll_pool(client, &ended, send));
+            if let Err(error) = listen(client, send) {
+                send(Input::Lost(error));
             }
         });
 
         thread::sleep(TICK);
         // The node may have restarted on another port.
-        let found = session
+        let reconnected = session
             .reopened()
             .home_client()
             .ok()
-            .filter(|found| found.probe(TICK) == Liveness::Up);
-        client = found.unwrap_or(client);
+            .filter(|reconnected| reconnected.probe(TICK) == Liveness::Up);
+        client = reconnected.unwrap_or(client);
     }
 }
 
 /// Polls the pool, which is not part of the live stream, until `ended` disconnects.
-fn poll_pool(client: &ApiClient, ended: &Receiver<()>, tell: impl Fn(Input)) {
+fn poll_pool(client: &ApiClient, ended: &Receiver<()>, send: impl Fn(Input)) {
     loop {
-        tell(Input::Pool(client.call(routes::POOL)));
+        send(Input::Pool(client.call(routes::POOL)));
         if ended.recv_timeout(POOL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
             return;
         }
     }
 }
 
-fn listen(client: &ApiClient, tell: impl Fn(Input)) -> Result<(), ClientError> {
+fn listen(client: &ApiClient, send: impl Fn(Input)) -> Result<(), ClientError> {
     let mut layout = MeshLayout::default();
     for message in client.live()? {
         match message? {
-            LiveMessage::State(state) => tell(Input::State(state)),
-            LiveMessage::Events(events) => tell(Input::Events(events)),
+            LiveMessage::State(state) => send(Input::State(state)),
+            LiveMessage::Events(events) => send(Input::Events(events)),
             LiveMessage::Mesh(mesh) => {
                 if mesh.layout != layout.version {
                     layout = client.call(routes::MESH_LAYOUT)?;
@@ -159,7 +159,7 @@ fn listen(client: &ApiClient, tell: impl Fn(Input)) -> Result<(), ClientError> {
                 // If the versions still differ, the layout has changed again. Skip this update and
                 // wait for the next one.
                 if mesh.layout == layout.version {
-                    tell(Input::Map(map::Map::new(&layout, &mesh)));
+                    send(Input::Map(map::Map::new(&layout, &mesh)));
                 }
             }
         }

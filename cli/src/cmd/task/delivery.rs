@@ -2,7 +2,7 @@
 //! order of the parts.
 //!
 //! The node protects each result from eviction until it is acknowledged here, so a full disk loses
-//! nothing. Files are synced first, so neither does a power loss.
+//! nothing. Files are synced before the acknowledgement, so a power loss loses nothing either.
 //!
 //! The submodules download outputs, choose where they go, and print live output and progress.
 
@@ -49,8 +49,8 @@ use crate::output::note;
 use crate::render::{Output, emit};
 use crate::session::Session;
 
-/// Maximum memory for the streams of parts that wait for an earlier part, or for their archives.
-/// Further ones are fetched again.
+/// Maximum memory for buffering the output of parts that wait for an earlier part. Output beyond
+/// this limit is fetched again when its turn comes.
 const BUFFERED_BYTES_MAX: u64 = 32 << 20;
 
 /// The state of one command that fetches a task's results.
@@ -69,10 +69,11 @@ pub(super) struct Delivery {
     only: Option<u32>,
     /// The part whose streams are printed next.
     next_part: u32,
-    /// The later parts that have ended.
+    /// The parts after `next_part` that have already ended.
     waiting: BTreeMap<u32, Waiting>,
     buffered_bytes: u64,
-    /// The parts whose archives are no longer needed.
+    /// The delivered parts that are still to be acknowledged, so that the node may evict their
+    /// archives.
     unacknowledged: Vec<u32>,
     outcome: Outcome,
 }
@@ -80,7 +81,8 @@ pub(super) struct Delivery {
 /// A part whose files are saved, and whose streams are not printed yet.
 struct Waiting {
     row: PartRow,
-    /// The index without its files, and then stdout and stderr.
+    /// The part's index without its file list, and its stdout followed by its stderr. `None` if
+    /// they must be fetched again.
     buffered: Option<(OutputIndex, Vec<u8>)>,
 }
 
@@ -99,7 +101,7 @@ struct Outcome {
     evicted_parts: usize,
     /// Number of output files that were skipped because there is no output directory.
     unsaved_files: usize,
-    /// What the hosts have named instead of returning it.
+    /// The paths that the hosts did not return, by reason.
     omitted: BTreeMap<Omission, PathSample>,
     /// Number of parts that were stopped, and of their incomplete files.
     stopped_parts: usize,
@@ -158,8 +160,9 @@ impl Delivery {
         }
     }
 
-    /// Continues an earlier delivery to the same directory, so that a success among the `earlier`
-    /// rows may be evicted.
+    /// Marks this as the delivery of a retry into the same directory. `earlier` has the parts from
+    /// before the retry. Those that succeeded were already delivered, so it is no error if the node
+    /// has evicted them.
     pub(super) fn continue_after(&mut self, earlier: &[PartRow]) {
         let succeeded = earlier.iter().filter(|row| {
             row.result
@@ -259,7 +262,8 @@ impl Delivery {
         if self.only.is_none()
             && let Some(group) = self.task.group
         {
-            // The minimum does not excuse a result that the node had, but has evicted.
+            // A group succeeds if it met its minimum, unless the node has evicted a result that it
+            // had received.
             let without_result = self.task.parts.saturating_sub(self.task.parts_done) as usize;
             if group.is_met() && self.outcome.lost_parts <= without_result {
                 return Ok(0);
@@ -430,7 +434,8 @@ impl Delivery {
 
         let mut parts = std::mem::take(&mut self.unacknowledged);
         parts.retain(|part| !self.dirs().any(|dir| dir.is_unsaved(*part)));
-        // The collector leaves a task unread if it has saved nothing of it.
+        // The background collector acknowledges nothing if it has saved no files, so that the user
+        // can still fetch the result.
         if self.streams.is_discarded && self.dirs().next().is_none() {
             parts.clear();
         }
@@ -535,8 +540,8 @@ impl Delivery {
         self.outcome.delivered.insert(row.part, archive.finish()?);
         self.buffered_bytes += streams.len() as u64;
 
-        // The node need not hold large files until a slow earlier part ends, unless stdout is still
-        // to be written.
+        // Acknowledge early, so that the node need not keep large files until a slow earlier part
+        // ends. This is not safe while the part's stdout exists only in memory.
         if is_buffered && index.stdout_bytes == 0 && row.part != self.next_part {
             self.unacknowledged.push(row.part);
         }
@@ -605,7 +610,8 @@ impl Delivery {
             })?;
         live.stderr
             .print_rest(streams, index.stderr_bytes, |stream, bytes| {
-                // The stderr of a single part ends just above the summary.
+                // Keep the end of stderr for the failure summary. With a single part, it is already
+                // printed just above that summary.
                 if self.task.parts > 1 {
                     tail.push(bytes);
                 }
@@ -630,8 +636,8 @@ impl Delivery {
         Ok(())
     }
 
-    /// A stopped part only completes its live output. Among the streams of finished parts, its own
-    /// would pass for whole.
+    /// Prints the rest of a stopped part's output, but only if it was being shown live. Otherwise
+    /// its truncated output would look complete among that of the finished parts.
     fn print_stopped(
         &mut self,
         row: &PartRow,
@@ -674,7 +680,8 @@ impl Delivery {
         );
     }
 
-    /// Fails if an old file has the name of a result, so that a script does not go on with it.
+    /// Fails if a result was not saved because an existing file has its name. A script must not
+    /// continue with the old file.
     fn check_saved(&self) -> Result<()> {
         if let Some(refusal) = self.dirs().find_map(OutputDir::refusal) {
             bail!(refusal);
@@ -717,7 +724,8 @@ fn open_destination(
     consent: Consent,
 ) -> Result<Option<Destination>> {
     let out = output.or(task.output_dir.as_deref().map(Path::new));
-    // The task's own directory has no older files, so the exact time is not worth a request.
+    // The creation time is only compared with existing files. The task's own directory has none, so
+    // skip the request for the exact time.
     let created = if out.is_some() {
         local_time(client, task.created)?
     } else {

@@ -41,7 +41,7 @@ pub(crate) struct Files {
     /// Use the last checkpoint, or an earlier one [default: only if the part is not running]
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "last")]
-    from_checkpoint: Option<Kept>,
+    from_checkpoint: Option<CheckpointChoice>,
     /// Trust the host: do not add .untrusted to the names of source code, hidden files and files of
     /// unknown types.
     #[arg(long, requires = "output")]
@@ -50,7 +50,7 @@ pub(crate) struct Files {
 
 /// One of the checkpoints that a part keeps.
 #[derive(Clone, Copy, ValueEnum)]
-enum Kept {
+enum CheckpointChoice {
     Last,
     Previous,
     Confirmed,
@@ -78,10 +78,10 @@ impl Files {
         let path = self.path.as_deref().unwrap_or_default();
         let query = FilesParams {
             path: path.to_owned(),
-            source: self.from_checkpoint.map(|kept| match kept {
-                Kept::Last => FileSource::Checkpoint,
-                Kept::Previous => FileSource::PreviousCheckpoint,
-                Kept::Confirmed => FileSource::ConfirmedCheckpoint,
+            source: self.from_checkpoint.map(|choice| match choice {
+                CheckpointChoice::Last => FileSource::Checkpoint,
+                CheckpointChoice::Previous => FileSource::PreviousCheckpoint,
+                CheckpointChoice::Confirmed => FileSource::ConfirmedCheckpoint,
             }),
         };
         let files = client.call(routes::PART_FILES.at(&task.id, part).query(&query))?;
@@ -157,7 +157,8 @@ impl Selection {
             );
         }
 
-        // An unfinished file could be taken for a result there.
+        // Refuse the task's output directory, where an unfinished file could be mistaken for a
+        // result.
         let results = task
             .output_dir
             .as_deref()
@@ -212,7 +213,7 @@ impl Selection {
         Ok(chunk)
     }
 
-    /// Reads a file up to the size that it had at first, because a log may grow faster than it is
+    /// Reads a file up to its size at the first request, because a log may grow faster than it is
     /// read.
     fn download(&self, path: &str, mut write: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         let PartFileChunk {

@@ -46,7 +46,7 @@ const OUTAGE_WAIT_MS: u64 = 15_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// A browser retries all the time, so the same warning appears at most this often.
 const WARNING_INTERVAL_MS: u64 = 30_000;
-/// How long a client of `localhost` may stay silent after the job has spoken.
+/// How long to wait for a `localhost` client's first bytes after the job has sent data.
 const GREETING_WAIT: Duration = Duration::from_secs(10);
 /// How long the rest of a request's headers may take.
 const HEAD_WAIT: Duration = Duration::from_secs(30);
@@ -72,7 +72,7 @@ pub(super) struct PortMapping {
     job: NonZeroU16,
 }
 
-/// Local ports that are taken, but do not lead anywhere yet.
+/// Local ports that are bound, but not forwarded yet.
 #[derive(Default)]
 pub(super) struct Listeners(Vec<(Vec<TcpListener>, PortMapping)>);
 
@@ -124,8 +124,8 @@ impl Listeners {
             };
             let mut listeners = vec![listener];
 
-            // Browsers try this address first, so another user who listened there would get their
-            // requests.
+            // Also bind `::1`. Browsers try it first, so another user who listened there would get
+            // their requests.
             match TcpListener::bind((Ipv6Addr::LOCALHOST, ports.local)) {
                 Ok(listener) => listeners.push(listener),
                 Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(refusal(error)),
@@ -295,7 +295,8 @@ impl Forwarder {
     }
 }
 
-/// Judges a connection by the client's first bytes, which it reads into `start`.
+/// Reads the client's first bytes into `start`, and decides whether to forward, redirect or refuse
+/// the connection.
 async fn inspect(
     socket: &mut TcpStream,
     start: &mut Vec<u8>,
@@ -303,7 +304,7 @@ async fn inspect(
     entrance: Entrance,
 ) -> Verdict {
     let job_speaks_first = async {
-        // A lost tunnel has nothing to deliver.
+        // A failed or closed tunnel has sent no data.
         let has_spoken = tunnel.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0);
         match entrance {
             // A browser would take these bytes for the answer to its next request.
@@ -319,7 +320,7 @@ async fn inspect(
 
     let client_speaks = async {
         let mut head = socket.take(HEAD_BYTES_MAX as u64);
-        // A client that has left gets nothing.
+        // Ignore a read error. It means that the client has disconnected.
         drop(head.read_buf(start).await);
         let deadline = Instant::now() + HEAD_WAIT;
         loop {

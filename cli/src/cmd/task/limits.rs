@@ -66,7 +66,7 @@ impl HigherLimits {
         let higher = &mut self.0;
 
         match exit {
-            // The default differs between hosts.
+            // Use the limit that the host reported, because the default differs between hosts.
             Exit::OutOfMemory { limit_bytes } => {
                 higher.memory_bytes = higher.memory_bytes.max(Some(twice(*limit_bytes)))
             }

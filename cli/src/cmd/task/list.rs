@@ -66,7 +66,8 @@ impl List {
         let page = &listing.page;
         warn_of(&listing.gaps);
 
-        // A script would not notice that rows are missing.
+        // JSON output has all rows by default, because a script would not notice that some are
+        // missing.
         let mut out = if page.older > 0 && self.limit.is_none() {
             let filter = filter.clone();
             let session = session.clone();

@@ -283,7 +283,7 @@ impl Reader<'_> {
         Ok(archive.close()?)
     }
 
-    /// Polls each running part once. A host that does not answer is asked only once.
+    /// Polls each running part once. Skips the other parts of a host that has failed to answer.
     fn read_running(&mut self) -> Result<()> {
         let Logs { client, task, .. } = self.logs;
         let already_noted = std::mem::take(&mut self.unavailable);

@@ -37,11 +37,11 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     } else {
         format!("; {}", emissions(bill))
     };
-    // Credits arrive with each payment.
-    let credits = credits(bill)
-        .filter(|_| bill.owed_uftns.is_zero())
-        .map(|mass| format!(", earning {mass} of credits"))
-        .unwrap_or_default();
+    // Credits are issued with each payment, so show them only once nothing is owed.
+    let credits = match credits(bill) {
+        Some(mass) if bill.owed_uftns.is_zero() => format!(", earning {mass} of credits"),
+        _ => String::new(),
+    };
     let paying = if is_paying(task) { ", being paid" } else { "" };
 
     format!(
@@ -294,13 +294,13 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
         return cause;
     }
 
-    let kept = match task.parts_done {
+    let fetch_advice = match task.parts_done {
         0 => String::new(),
         _ => format!(", or fetch the finished ones with `mesh30k task result {id}`"),
     };
     format!(
         "{cause}\n\
-         If the cause is temporary, run the unfinished parts with `mesh30k task retry {id}`{kept}."
+         If the cause is temporary, run the unfinished parts with `mesh30k task retry {id}`{fetch_advice}."
     )
 }
 

@@ -154,8 +154,8 @@ struct Payment {
     purpose: Option<Purpose>,
 }
 
-/// Tells the submitter of a job below the default purpose what other work will do to it.
-fn note_giving_way(spec: &TaskSpec, purpose: Purpose) {
+/// Tells the user how other work preempts a job whose purpose has less than the default priority.
+fn note_preemption(spec: &TaskSpec, purpose: Purpose) {
     if !purpose.is_below_default() {
         return;
     }
@@ -321,7 +321,7 @@ impl Request {
 
         if let Some(purpose) = self.payment.purpose {
             payer::note_unattested(&client, wallet.as_ref(), purpose)?;
-            note_giving_way(&spec, purpose);
+            note_preemption(&spec, purpose);
         }
         if let Some(wallet) = &wallet {
             spec.options.mandate = payer::mandate(

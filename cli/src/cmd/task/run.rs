@@ -31,8 +31,8 @@ use crate::session::Session;
 /// After a cancellation, the command checks at this interval whether the delivery is stuck on a
 /// full stdout.
 const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// With `--detach`, the command watches a task that needs a GPU or a data set this many times, at
-/// this interval.
+/// With `--detach`, the command polls a task that needs a GPU or a data set this many times, to
+/// report an immediate refusal by all hosts.
 const REFUSAL_CHECKS: u32 = 10;
 const REFUSAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -158,8 +158,8 @@ fn submit(session: &Session, client: &ApiClient, spec: &TaskSpec) -> Result<Task
     }
 }
 
-/// Fails if all hosts refuse a new task at once, so that its user does not leave in the belief that
-/// it runs.
+/// Fails if all hosts refuse a new task at once. Otherwise the user would detach from a task that
+/// never runs.
 fn check_not_refused(session: &Session, client: &ApiClient, id: &Hash) -> Result<()> {
     for _ in 0..REFUSAL_CHECKS {
         thread::sleep(REFUSAL_CHECK_INTERVAL);
@@ -257,7 +257,8 @@ fn on_interrupt(events: SyncSender<Event>) -> Result<Arc<AtomicBool>> {
         let mut received = signals.forever();
         received.next();
         if events.send(Event::Interrupted).is_ok() {
-            // Both the shell and the kernel send SIGHUP.
+            // Ignore further SIGHUPs, because both the shell and the kernel send one for the same
+            // hangup.
             received.find(|signal| *signal != SIGHUP);
         }
         std::process::exit(ExitCode::Interrupted as i32);

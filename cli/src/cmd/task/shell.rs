@@ -93,7 +93,7 @@ impl ShellArgs {
     }
 }
 
-/// Waits for as long as the part has not started, or its host is away.
+/// Opens the tunnel. Retries for as long as the part has not started or its host is offline.
 fn open(client: &ApiClient, task: Hash, part: u32, target: &Target) -> Result<std::net::TcpStream> {
     let mut attempts = 0;
     loop {
@@ -125,8 +125,8 @@ async fn print_output(reader: OwnedReadHalf, streams: &mut LocalStreams) -> Resu
     }
 }
 
-/// Sends stdin and the terminal's sizes. Returns `Ok` once the tunnel is closed, because its output
-/// says why.
+/// Sends stdin and changes of the window size. Returns `Ok` if the tunnel closes, because
+/// [`print_output`] reports the reason.
 async fn send_input(mut writer: OwnedWriteHalf, has_terminal: bool) -> Result<()> {
     let mut resized = signal(SignalKind::window_change())?;
     let mut input = read_stdin();

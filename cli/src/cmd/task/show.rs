@@ -27,7 +27,7 @@ use crate::member_names::MemberNames;
 use crate::progress::time_left;
 use crate::render::Output;
 use crate::session::Session;
-use crate::units;
+use crate::{shell, units};
 
 /// Maximum number of timeline entries, half from the start and half from the end.
 const ENTRIES_MAX: usize = 100;
@@ -154,7 +154,8 @@ impl TaskView {
         }
     }
 
-    /// Returns the answers to the first questions, and then the costs.
+    /// Returns the fields at the top of the output: identity, state and progress, and then
+    /// resources and costs.
     fn summary(&self) -> Vec<Field> {
         let task = &self.task;
         let named = |text: &String| self.names.replace_in(text);
@@ -236,7 +237,7 @@ impl TaskView {
             .overview
             .command
             .iter()
-            .map(|word| shell_word(word))
+            .map(|word| shell::quote_if_needed(word).replace('\n', "\\n"))
             .collect();
         let scope = if self.task.parts > 1 {
             "  # part 0"
@@ -434,12 +435,12 @@ impl TaskView {
                 higher_limits.add(&result.exit, task.resources);
             }
 
-            // The host of a part that waits is its next one.
-            let place = row
-                .host
-                .filter(|_| row.has_failed())
-                .map(|host| format!(" on node {host}"))
-                .unwrap_or_default();
+            // Name the host only after a final failure. For a part that awaits a retry, `host` is
+            // the next host, not the one that failed.
+            let place = match row.host {
+                Some(host) if row.has_failed() => format!(" on node {host}"),
+                _ => String::new(),
+            };
             let sentence = row
                 .cause
                 .as_ref()
@@ -505,15 +506,6 @@ const fn is_routine(stage: Stage) -> bool {
         stage,
         Stage::Placed | Stage::Fetched | Stage::Ran | Stage::Verified | Stage::Paid | Stage::Cached
     )
-}
-
-/// Quotes a word if a shell would split or expand it.
-fn shell_word(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_@%+=:,./-".contains(letter);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''").replace('\n', "\\n"))
 }
 
 fn cpu_time(cpu_us: u64) -> SpanMs {
@@ -598,7 +590,9 @@ fn carbon(bill: &Bill) -> Option<String> {
 /// energy.
 fn carbon_sources(bill: &Bill, is_native: bool) -> Vec<Field> {
     let mut fields = Vec::new();
-    if let Some(source) = bill.intensity_source.filter(|_| bill.energy_mj > 0) {
+    if bill.energy_mj > 0
+        && let Some(source) = bill.intensity_source
+    {
         let runs = count(bill.extra_runs as usize, "run");
         let extra = format!(
             "{} CO2e is from {runs} to verify, retry or hedge parts",
@@ -627,8 +621,8 @@ fn carbon_sources(bill: &Bill, is_native: bool) -> Vec<Field> {
         ]);
     }
 
-    // The estimate of a native job is its host's report.
-    if let Some(method) = bill.energy_method.filter(|_| !is_native) {
+    // For a native job, the estimate above already is the host's report.
+    if !is_native && let Some(method) = bill.energy_method {
         let energy = units::energy(bill.reported_energy_mj);
         let carbon = units::carbon(bill.reported_carbon_ug);
         let scope = if bill.fuel > 0 {

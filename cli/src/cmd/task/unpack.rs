@@ -1,8 +1,9 @@
 //! `mesh30k task unpack`: saves the files that a workflow declares for a job, for the Snakemake
 //! plugin.
 //!
-//! A declared path is the user's own choice, so it keeps its name. The host chooses the names below
-//! a declared directory, so the usual rule applies there. Anything else in the archive is ignored.
+//! A declared path is the user's own choice, so it keeps its name. The host chooses the names
+//! inside a declared directory, so unsafe ones are renamed as in any other result. Anything else in
+//! the archive is ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

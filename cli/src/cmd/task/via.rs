@@ -17,12 +17,13 @@ use mesh30k_platform::files::if_present;
 use crate::output::note;
 use crate::session::Session;
 
-/// Has a directory for each of the user's nodes, and in it one for each member that it has
-/// submitted through.
+/// Records the tasks that were submitted with `--via`, in `via.d/ACCOUNT/MEMBER/`. `ACCOUNT` is
+/// that of the user's own node.
 const RECORDS_DIR: &str = "via.d";
 
-/// Returns the member that gets a new task. A task can wait only for those that the same node
-/// keeps, so without a `named` member it follows the tasks of `after`.
+/// Returns the member through which to submit a new task, or `None` for the user's own node. A task
+/// can wait only for tasks on the same node, so without a `named` member it goes where the tasks of
+/// `after` are.
 pub(super) fn choose(
     session: &Session,
     named: Option<NodeId>,
@@ -37,8 +38,8 @@ pub(super) fn choose(
     let mut chosen = named;
     for prefix in after {
         let (client, task) = find(session, prefix)?;
-        // Only this user's own record may send inputs to a member, and not that member's claim to
-        // have the task.
+        // Without `--via`, trust only this user's own record of where the task went. A member could
+        // claim to have the task in order to receive the new task's inputs.
         let client = if named.is_some() {
             client
         } else {
@@ -66,7 +67,8 @@ pub(super) fn choose(
     Ok(chosen)
 }
 
-/// Returns a client that submits through `member`, once that has confirmed its consent.
+/// Returns a client that submits through `member`. Fails unless that member accepts this user's
+/// tasks.
 pub(super) fn connect(session: &Session, member: NodeId) -> Result<ApiClient> {
     let home = session.home_node()?;
     let own = own_member(&home)?.context("--via works only in a private mesh; remove it")?;

@@ -173,14 +173,14 @@ fn verify_receipt(receipt: &Receipt, genesis: &Genesis) -> Result<Output> {
 }
 
 fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
-    let nothing = "the state proof is invalid";
-    let value = receipt.verify(genesis).context(nothing)?;
+    let invalid = "the state proof is invalid";
+    let value = receipt.verify(genesis).context(invalid)?;
 
     let account = receipt.account_id();
     let balance = match account {
         Some(_) => receipt
             .verify_account(genesis)
-            .context(nothing)?
+            .context(invalid)?
             .map(|account| account.balance),
         None => None,
     };

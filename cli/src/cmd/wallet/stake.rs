@@ -250,11 +250,11 @@ fn list(session: &Session) -> Result<Output> {
     } in &rows
     {
         for role in [StakeRole::Validator, StakeRole::Host, StakeRole::Reviewer] {
-            let answering = record.answering(role);
+            let at_stake = record.answering(role);
             let bonded = record.bonded.get(&role).copied().unwrap_or_default();
-            if !answering.is_zero() {
-                let leaving = Uftns(answering.0.saturating_sub(bonded.0));
-                let amounts = [answering.to_string(), leaving.to_string()];
+            if !at_stake.is_zero() {
+                let leaving = Uftns(at_stake.0.saturating_sub(bonded.0));
+                let amounts = [at_stake.to_string(), leaving.to_string()];
                 cells.push(
                     [
                         vec![account.to_string(), or_dash(*node), role.to_string()],

@@ -73,7 +73,7 @@ fn read(path: &Path) -> Result<TransactionFile> {
         .with_context(|| path.display().to_string())
 }
 
-/// Asks a node for the transaction's fate and its current signers.
+/// Asks a node for the transaction's state, and updates the file's signers if it is still open.
 fn ask_node(session: &Session, file: &mut TransactionFile) -> Result<Fate> {
     let client = session.client()?;
     let fate = file.fate(&client)?;
@@ -83,7 +83,7 @@ fn ask_node(session: &Session, file: &mut TransactionFile) -> Result<Fate> {
     Ok(fate)
 }
 
-/// Like [`ask_node`], but a machine without a node of the file's network gets only a note.
+/// Like [`ask_node`], but only prints a note and returns `None` if no node can answer.
 fn ask_any_node(session: &Session, file: &mut TransactionFile) -> Option<Fate> {
     let unchecked = |error: &anyhow::Error| {
         note("No node was available to check whether this transaction can still be executed.");

@@ -149,12 +149,12 @@ impl ChainTracker {
     /// Reports votes that agree with the final block id at this height but have a different
     /// execution result (commitment).
     pub(super) fn report_refuted(&mut self, height: Height) -> Vec<ChainAction> {
-        let Some(known) = self.recent.iter().find(|one| one.height == height) else {
+        let Some(final_block) = self.recent.iter().find(|one| one.height == height) else {
             return Vec::new();
         };
         let Final {
             block, commitment, ..
-        } = known;
+        } = final_block;
         let expected = commitment.hash();
 
         let mut actions = Vec::new();

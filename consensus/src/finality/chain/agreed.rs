@@ -36,7 +36,8 @@ impl ChainTracker {
         self.unfinal.iter().map(|unfinal| unfinal.block)
     }
 
-    /// Returns a block with so many votes at `height` that one of them is from an honest validator.
+    /// Returns a block with more than `f` votes at `height`, so that at least one is from an honest
+    /// validator.
     pub fn vouched(&self, height: Height) -> Option<BlockId> {
         let blocks = || self.vote_set.at(height).map(|signed| signed.vote.block);
         blocks().find(|block| {

@@ -88,10 +88,13 @@ impl ChainTracker {
     }
 
     /// Returns the height of the lowest non-final block, if this validator has voted for it and
-    /// `node` has not. A vote for another block excuses `node`, which may be the victim of a split
-    /// order, unless it proposed this one.
+    /// `node` has not. A vote for another block excuses `node`, because it may be the victim of a
+    /// split order. That excuse does not apply to the block's own proposer.
     pub fn withheld_by(&self, node: NodeId) -> Option<Height> {
-        let front = self.unfinal.front().filter(|front| front.asked)?;
+        let front = self
+            .unfinal
+            .front()
+            .filter(|front| front.is_vote_requested)?;
         let vote = self.vote_set.get(front.header.height, node);
         let is_withheld = vote
             .is_none_or(|signed| signed.vote.block != front.block && front.header.proposer == node);

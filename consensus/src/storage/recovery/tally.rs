@@ -11,12 +11,12 @@ use crate::storage::StoreError;
 
 const KEY: &[u8] = b"\0tally";
 
-/// The batches that a database has.
+/// A count of a database's batches, for comparison with the sequence number of the last one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// The number of batches that the database has.
     count: u64,
-    /// The number of the last one. They count from 1.
+    /// The sequence number of the last batch, starting at 1.
     pub last: u64,
 }
 

@@ -203,8 +203,9 @@ impl Attest {
     }
 }
 
-/// Sets the account's unattested region. It also becomes the region of the account's node, but on a
-/// public network only if that is unknown, because a host could otherwise follow the cleanest grid.
+/// Sets the account's unattested region, and copies it to the account's node. On a public network
+/// it is copied only if the node's region is unknown; otherwise a host could keep switching to
+/// whichever grid is cleanest.
 fn claim_region(
     working: &mut WorkingState<'_>,
     id: &AccountId,

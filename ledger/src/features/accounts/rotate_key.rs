@@ -200,7 +200,7 @@ fn rotate_account(
 
     let account = working.account_mut(&call.account)?;
     if account.policy.as_ref() == Some(policy) {
-        return Err(in_force());
+        return Err(keys_already_in_use());
     }
     account.policy = Some(policy.clone());
     Ok(AccountKeysRotated {
@@ -221,7 +221,7 @@ fn rotate_host(
     let id = owned.ok_or(Rejection::NodeMissing(call.account))?;
     let mut node: NodeRecord = working.must_read(&NodeRecord::key(id))?;
     if node.host_key == key {
-        return Err(in_force());
+        return Err(keys_already_in_use());
     }
 
     // The old key is kept for a while, so that rotating it does not escape slashing.
@@ -258,7 +258,7 @@ fn rotate_agent(
         .into());
     }
     if agent.key == key {
-        return Err(in_force());
+        return Err(keys_already_in_use());
     }
     agent.key = key;
     working.write(AgentRecord::key(id), &agent);
@@ -325,6 +325,6 @@ fn check_key(key: &PublicKey) -> Result<(), Rejection> {
     }
 }
 
-fn in_force() -> ExecError {
+fn keys_already_in_use() -> ExecError {
     Rejection::AlreadyDone(Done::KeysInUse).into()
 }

@@ -254,7 +254,8 @@ impl CancelAward {
     }
 }
 
-/// Pays a queued award at its deadline, or forgets a proposed one.
+/// Handles an award's deadline: pays it if it is queued, or deletes it if it is still only
+/// proposed.
 pub(crate) fn conclude(
     working: &mut WorkingState<'_>,
     id: &Hash,

@@ -1,7 +1,7 @@
 //! The carbon footprint of a task part.
 //!
-//! Charges and credits follow from [`estimated_energy_mj`], and from data that the host does not
-//! control. Bills and reports follow from [`counted_energy_mj`], which also believes a host's
+//! Charges and credits are based on [`estimated_energy_mj`], and on data that the host does not
+//! control. Bills and reports are based on [`counted_energy_mj`], which also accepts the host's own
 //! figure for a model or a native job.
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -23,10 +23,10 @@ pub const MJ_PER_GFUEL: u64 = 3_000;
 /// tokens. Samsi et al., "From Words to Watts" (2023), measured 3 to 4 J per generated token for a
 /// model with 65 billion parameters.
 pub const MJ_PER_TOKEN: u64 = 300;
-/// The most energy per token that counts, in millijoules. It keeps one false report from dominating
-/// the totals.
+/// Upper limit on the energy counted per token, in millijoules. It keeps one false report from
+/// dominating the totals.
 pub const MJ_PER_TOKEN_MAX: u64 = 100_000;
-/// States the source and the uncertainty of [`estimated_energy_mj`], for people.
+/// Human-readable description of the source and the uncertainty of [`estimated_energy_mj`].
 pub const ESTIMATE_METHOD: &str = "estimated from fuel and tokens, uncertain by a factor of about \
     3 for fuel and 10 for tokens; this omits compiling and starting a program, which can be most \
     of a short job";
@@ -133,7 +133,7 @@ pub fn estimated_energy_mj(fuel: u64, tokens: u64) -> u64 {
         .saturating_add(tokens.saturating_mul(MJ_PER_TOKEN))
 }
 
-/// Returns the energy that bills and reports count, in millijoules. It moves no money.
+/// Returns the energy shown in bills and reports, in millijoules. It does not affect any payment.
 ///
 /// A model counts with the energy that its host derived from its size, between 1 mJ and
 /// [`MJ_PER_TOKEN_MAX`] per token. A native job has CPU time but neither fuel nor tokens, and

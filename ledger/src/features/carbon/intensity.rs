@@ -138,8 +138,8 @@ impl Intensity {
             .into_iter()
             .flatten()
         {
-            if let Some(mg_per_kwh) =
-                reports(&IntensityRecord::key(zone))?.and_then(|it| it.fresh_mg_per_kwh(now))
+            if let Some(mg_per_kwh) = reports(&IntensityRecord::key(zone))?
+                .and_then(|record| record.fresh_mg_per_kwh(now))
             {
                 return Ok(Self {
                     mg_per_kwh,

@@ -15,7 +15,7 @@ use crate::working::{Call, ExecError, WorkingState};
 /// Highest accepted intensity: 2 kg/kWh, 50 % above the most carbon-intensive grid on record.
 pub const MAX_INTENSITY_MG_PER_KWH: u64 = 2_000_000;
 const HOUR_MS: u64 = 3_600_000;
-/// The floor of the oracles' majority for an intensity.
+/// Minimum number of oracle reports that can form a majority for an intensity.
 const MIN_REPORTS: usize = 3;
 
 /// Reports a zone's carbon intensity. The sender must be an oracle. Once more than half of the
@@ -109,7 +109,7 @@ impl ReportIntensity {
         let is_enough =
             !needs_majority || record.reports.len() >= working.majority(oracles.len(), MIN_REPORTS);
         let median_mg_per_kwh = if is_enough {
-            Some(update(&mut record, now, table_mg_per_kwh, majority))
+            Some(store_median(&mut record, now, table_mg_per_kwh, majority))
         } else {
             None
         };
@@ -125,7 +125,7 @@ impl ReportIntensity {
 
 /// Stores the median as this hour's intensity, within a factor of two of the previous hour's.
 /// Returns it.
-fn update(
+fn store_median(
     record: &mut IntensityRecord,
     now: TimeMs,
     table_mg_per_kwh: u64,

@@ -74,7 +74,7 @@ pub(crate) fn end_quarter(
     Ok(())
 }
 
-/// Lets the quarter keep the time that it had left before a leap.
+/// Moves the end of the quarter by a leap in block time, so that its remaining time is unchanged.
 pub(crate) fn shift_quarter(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), StateError> {
     let ends = working.globals().quarter.ends;
     working.globals_mut().quarter.ends = leap.reschedule(working, ends, &Due::QuarterEnds)?;
@@ -118,20 +118,20 @@ fn expire(
 pub(crate) fn settle(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, ExecError> {
     let mut events = Vec::new();
     let mut records = BTreeMap::new();
-    let mut late = Vec::new();
+    let mut outdated = Vec::new();
 
     let (quarter, accounts) = working.changed_accounts();
     for (id, account) in accounts {
         if account.holding.quarter == quarter.number {
             update_minimums(quarter, account)?
         } else {
-            late.push(*id)
+            outdated.push(*id)
         }
     }
 
     // Sort the accounts, so that every node pays them in the same order.
-    late.sort_unstable();
-    for id in late {
+    outdated.sort_unstable();
+    for id in outdated {
         let Some(mut account) = working.account(&id)? else {
             continue;
         };
@@ -149,8 +149,8 @@ pub(crate) fn settle(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, Ex
 type Records = BTreeMap<u32, DividendRecord>;
 
 /// Returns an account's holding in each quarter before `now` whose dividend is unpaid and has not
-/// expired. The account has been idle since the quarter of `last`, so it held `idle` in the later
-/// ones.
+/// expired. The account has been unchanged since the quarter of `last`, so `idle` is its holding in
+/// all later quarters.
 pub(crate) fn unpaid(last: Holding, idle: Uftns, now: u32) -> impl Iterator<Item = Holding> {
     let quarters = last.quarter.max(now.saturating_sub(QUARTERS_KEPT))..now;
     quarters.map(move |quarter| {
@@ -175,7 +175,7 @@ fn catch_up(
     let mut amount = Uftns::ZERO;
     for holding in unpaid(account.holding, before.weight(), now) {
         amount = amount
-            .checked_add(take(working, records, &holding)?)
+            .checked_add(take_dividend(working, records, &holding)?)
             .ok_or(Rejection::AmountOverflow)?;
     }
     account.holding = Holding {
@@ -212,7 +212,7 @@ fn catch_up(
 }
 
 /// Deducts an account's dividend for one quarter from that quarter's pool, and returns it.
-fn take(
+fn take_dividend(
     working: &WorkingState<'_>,
     records: &mut Records,
     holding: &Holding,

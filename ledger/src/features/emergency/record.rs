@@ -9,7 +9,7 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Disaster, Region, TimeMs};
 use crate::working::WorkingState;
 
-/// The floor of the oracles' majority for an emergency.
+/// Minimum number of oracle signals that can form a majority for an emergency.
 const MIN_SIGNALS: usize = 2;
 
 /// Maps each kind of disaster to its state in one region. The kinds are independent.

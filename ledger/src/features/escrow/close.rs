@@ -13,7 +13,8 @@ pub(crate) fn expire(
     id: &EscrowId,
     events: &mut Vec<DueEvent>,
 ) -> Result<(), ExecError> {
-    // A deadline that a freeze has postponed stays in the queue, and can outlast the escrow.
+    // The escrow may be gone: a deadline postponed by a freeze stays in the queue even if the
+    // escrow is closed and deleted.
     let Some(escrow) = working.read::<Escrow>(&Escrow::key(id))? else {
         return Ok(());
     };

@@ -80,11 +80,11 @@ impl ProveFalseReceipt {
         let validators = &working.chain.validators;
         let context = &working.chain.context;
         let attested = validators.0.iter().filter(|validator| {
-            let own = self
+            let submitted = self
                 .attestations
                 .iter()
                 .find(|attestation| attestation.validator == validator.node);
-            own.is_some_and(|attestation| {
+            submitted.is_some_and(|attestation| {
                 attestation.is_valid(&self.receipt.report, context, &validator.key)
             })
         });

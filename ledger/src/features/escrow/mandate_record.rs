@@ -31,8 +31,8 @@ impl MandateRecord {
     }
 }
 
-/// Key prefix of the empty records that mark a closed day: one on which a deleted mandate has
-/// expired.
+/// Key prefix of the empty records that mark a day as closed. A day is closed once the record of a
+/// mandate that expired on it has been deleted.
 ///
 /// A clock that goes back would make such a mandate valid again, with its whole limit. A mandate
 /// without a record is therefore rejected if it expires on a closed day.
@@ -93,7 +93,7 @@ pub(crate) fn draw(
     Ok(id)
 }
 
-/// Returns why the terms do not let `spender` pay for `task` at time `now`, if they do not.
+/// Checks whether the terms let `spender` pay for `task` at time `now`. Returns the flaw if not.
 fn flaw_of(
     terms: &MandateTerms,
     spender: &AccountId,

@@ -47,7 +47,7 @@ pub enum EnergyMethod {
 }
 
 impl EnergyMethod {
-    /// Names the source of a figure, for people.
+    /// Returns a human-readable name for the source of an energy figure.
     pub const fn source(self) -> &'static str {
         match self {
             Self::Counters => "measured by energy counters",

@@ -65,14 +65,14 @@ impl ClaimFaucet {
             .get(&index::node_of_account(&call.account))?
             .ok_or(Rejection::NodeMissing(call.account))?;
         let period = working.limit_day()?;
-        let next = TimeMs(
+        let next_day = TimeMs(
             period_of(working.now)
                 .saturating_add(1)
                 .saturating_mul(PERIOD_MS),
         );
         let key = FaucetRecord::key(&call.account);
         if working.read(&key)? == Some(FaucetRecord { period }) {
-            return Err(Rejection::FaucetAlreadyClaimed { next }.into());
+            return Err(Rejection::FaucetAlreadyClaimed { next: next_day }.into());
         }
 
         let mut today = working
@@ -87,7 +87,12 @@ impl ClaimFaucet {
         let is_vulnerable = working
             .attested_region(&call.account)?
             .is_some_and(|region| vulnerable_list.contains(&region));
-        let amount = take_claim(&mut today, &working.chain.parameters, is_vulnerable, next)?;
+        let amount = take_claim(
+            &mut today,
+            &working.chain.parameters,
+            is_vulnerable,
+            next_day,
+        )?;
 
         let treasury = &mut working.globals_mut().totals.treasury;
         *treasury = treasury.checked_sub(amount).ok_or(Rejection::FaucetEmpty {

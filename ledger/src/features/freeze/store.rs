@@ -73,10 +73,10 @@ impl WorkingState<'_> {
         scope: &Scope,
         is_lifted: impl Fn(&FreezeRecord) -> bool,
     ) -> Result<Vec<FreezeRecord>, StateError> {
-        let (lifted, kept): (Vec<_>, Vec<_>) =
+        let (lifted, remaining): (Vec<_>, Vec<_>) =
             self.freezes(scope)?.into_iter().partition(is_lifted);
         if !lifted.is_empty() {
-            self.store_freezes(scope, kept);
+            self.store_freezes(scope, remaining);
         }
         Ok(lifted)
     }
@@ -95,7 +95,8 @@ impl WorkingState<'_> {
         Ok(())
     }
 
-    /// Lets each freeze and bar keep the time that it had left before a leap.
+    /// Moves the end of each freeze and bar by a leap in block time, so that its remaining time is
+    /// unchanged.
     pub(crate) fn shift_freezes(&mut self, leap: Leap) -> Result<(), StateError> {
         for (key, value) in self.scan(FreezeRecord::PREFIX, usize::MAX)? {
             let mut freezes: Vec<FreezeRecord> = decode_record(&key, &value)?;

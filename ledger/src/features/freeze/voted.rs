@@ -126,8 +126,8 @@ pub(crate) fn check_thaw(working: &WorkingState<'_>, scope: &Scope) -> Result<()
 }
 
 /// Lifts all freezes of a scope, and bars operators and guardians from freezing it for `bar_ms`. A
-/// global thaw does this for every scope. Returns a freeze for the time that the scope's own freeze
-/// had left.
+/// global thaw does this for every scope. Returns the change that undoes the thaw: a freeze of this
+/// scope for the time that remained.
 pub(crate) fn thaw(
     working: &mut WorkingState<'_>,
     scope: &Scope,
@@ -169,8 +169,8 @@ pub(crate) fn thaw(
     }))
 }
 
-/// Removes a bar once every command from its period has expired. Until then, a node that was cut
-/// off needs the record to drop the commands that the ledger never recorded.
+/// Removes a bar once every freeze command issued during it has expired. Until then, a node that
+/// was partitioned needs the bar to discard commands that the ledger never recorded.
 pub(super) fn prune_bar(working: &mut WorkingState<'_>, scope: &Scope) -> Result<(), StateError> {
     let key = FreezeBar::key(scope);
     if working

@@ -34,7 +34,7 @@ pub(crate) struct Count {
     last: Option<AccountId>,
 }
 
-/// Which of a proposal's counts is meant.
+/// Distinguishes the two counts of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The count at nine tenths of the voting period, which serves to detect a late swing.
@@ -80,8 +80,8 @@ impl Count {
         }
     }
 
-    /// Takes up to `steps` steps, and leaves the unused number there. Returns whether the count is
-    /// complete.
+    /// Advances the count by up to `steps` steps, decrementing `steps` for each. Returns whether
+    /// the count is complete.
     pub(crate) fn run(
         &mut self,
         working: &WorkingState<'_>,

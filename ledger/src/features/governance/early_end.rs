@@ -13,8 +13,8 @@ use crate::state::StateError;
 use crate::types::AccountId;
 use crate::working::WorkingState;
 
-/// On a public network, only a voter with this share of all power starts the check. Sybil accounts
-/// then cannot make their votes expensive to execute.
+/// Only a vote with at least this share of all power triggers the check, so that Sybil accounts on
+/// a public network cannot make their votes expensive to execute.
 const MIN_VOTER_PPM: u64 = 10_000;
 
 /// Returns whether a vote on this network ends once its result is certain.
@@ -22,7 +22,8 @@ pub(crate) fn applies(working: &WorkingState<'_>) -> bool {
     working.kind().is_membership_closed() || working.chain.context.chain.is_test_network()
 }
 
-/// Ends the voting if a vote has made the result certain. `own_power` is that of `voter`.
+/// Ends the voting if a vote has made the result certain. `own_power` is the voter's power without
+/// delegations.
 pub(super) fn after_vote(
     working: &mut WorkingState<'_>,
     proposal: &mut Proposal,

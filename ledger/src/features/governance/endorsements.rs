@@ -12,7 +12,7 @@ use crate::state::StateError;
 use crate::types::{AccountId, ElectedRole};
 use crate::working::{ExecError, WorkingState};
 
-/// The floor of the reviewers' majority.
+/// Minimum number of endorsements that can form a majority of the reviewers.
 const MIN_ENDORSEMENTS: usize = 2;
 
 /// How many reviewers support a declaration or an award.

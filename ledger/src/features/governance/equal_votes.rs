@@ -17,7 +17,7 @@ use crate::working::{ExecError, WorkingState};
 /// Maximum number of unsettled proposals whose electorate is updated when a member is removed or
 /// time goes back.
 const MAX_UPDATED: usize = 1_000;
-/// Number of unsettled proposals from which only operators may open more.
+/// Once this many proposals are unsettled, only operators may open more.
 const MAX_UNSETTLED: usize = 100;
 
 /// Returns the number of members that may vote on a new proposal.
@@ -29,8 +29,8 @@ pub(super) fn electorate(working: &WorkingState<'_>) -> Result<u64, StateError> 
         .count() as u64)
 }
 
-/// Rejects a change to a private mesh unless its proposer is an operator now. Members are often
-/// asleep, so one vote can be a majority.
+/// Rejects a change to a private mesh unless its proposer is currently an operator. Members are
+/// often offline, so a single vote can be a majority.
 pub(super) fn check_proposer(
     working: &WorkingState<'_>,
     proposal: &Proposal,
@@ -87,8 +87,8 @@ pub(crate) fn withdraw(
     Ok(())
 }
 
-/// Moves all admissions and openings before a block whose time has gone back. Their order decides
-/// who may vote, so it is preserved.
+/// Handles a rewind of block time: moves the members' join times and the proposals' opening times
+/// to before the new time. Their order decides who may vote, so it is preserved.
 pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     let mut members = working.members()?;
     let mut proposals: Vec<Proposal> = Vec::new();
@@ -121,7 +121,8 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
     Ok(())
 }
 
-/// Lets each vote and timelock keep the time that it had left before a leap.
+/// Moves the end of each vote and timelock by a leap in block time, so that its remaining time is
+/// unchanged.
 pub(crate) fn shift_deadlines(
     working: &mut WorkingState<'_>,
     leap: Leap,

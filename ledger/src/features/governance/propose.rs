@@ -236,7 +236,8 @@ impl WithdrawProposal {
         call: &Call,
     ) -> Result<ProposalWithdrawn, ExecError> {
         let mut proposal = working.proposal(self.proposal)?;
-        // An election has no author, and an emergency act belongs to the guardians and the voters.
+        // An automatic election has no author, and the author cannot withdraw what the guardians
+        // have enacted.
         let owner = match proposal.proposer {
             Some(author) if proposal.track != Track::Emergency => author,
             _ => return Err(Rejection::NotWithdrawable(proposal.id).into()),

@@ -17,8 +17,9 @@ pub(crate) const fn majority_of(holders: usize) -> usize {
 impl WorkingState<'_> {
     /// Returns how many of the `holders` of a role must agree: more than half, and at least `floor`.
     ///
-    /// The floor keeps a decision from resting on the last holder whose term has not ended. It does
-    /// not apply while one party runs the network, because that party appoints all holders anyway.
+    /// The floor prevents a single remaining holder from deciding alone after the other terms have
+    /// ended. It does not apply while one party runs the network, because that party appoints all
+    /// holders anyway.
     pub(crate) fn majority(&self, holders: usize, floor: usize) -> usize {
         if self.is_run_by_one_party() {
             majority_of(holders)

@@ -73,7 +73,8 @@ pub(crate) fn pay_due(
     Ok(())
 }
 
-/// Lets each stream keep the time that it had left before a leap.
+/// Moves each stream's next instalment by a leap in block time, so that the time until it is
+/// unchanged.
 pub(crate) fn shift(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), StateError> {
     // Walk the queue, because a late instalment is not queued at its `next_at`.
     for (queue_key, _) in working.scan(&keyspace::due_lane(Lane::Payments), usize::MAX)? {

@@ -132,14 +132,14 @@ pub(crate) fn next_term(
     }
 
     let other_ends = other_ends(working, office)?;
-    let first = TermRecord::staggered(
+    let first_term = TermRecord::staggered(
         now,
         other_ends.len().saturating_add(1),
         &other_ends,
         parameters,
     );
     let Some(last) = working.read::<TermRecord>(&TermRecord::key(office))? else {
-        return Ok(first);
+        return Ok(first_term);
     };
 
     // After a full term out of office, the count of consecutive terms starts again.
@@ -149,7 +149,7 @@ pub(crate) fn next_term(
     let until = last.until.unwrap_or(now);
     let eligible_at = if is_seated { until.max(now) } else { until }.plus_ms(term_ms);
     if now >= eligible_at {
-        return Ok(first);
+        return Ok(first_term);
     }
 
     let max = parameters.get(Parameter::MaxConsecutiveTerms);
@@ -171,7 +171,7 @@ pub(crate) fn next_term(
         .ending_at(until.plus_ms(term_ms), now, parameters)),
         _ => Ok(TermRecord {
             consecutive,
-            ..first
+            ..first_term
         }),
     }
 }
@@ -263,11 +263,11 @@ pub(crate) fn end_roles(
     Ok(())
 }
 
-/// Matches the terms to the validators of a new epoch.
+/// Updates the validators' terms at the start of an epoch.
 ///
-/// A node that lost its seat loses its term, so that a vote can seat it again at once. A node that
-/// a restart has seated gets its first. Only votes and restarts create these records, so the scan
-/// is short.
+/// A node that lost its seat loses its term, so that a vote can seat it again at once. A node
+/// seated by a restart begins its first term. Only votes and restarts create these records, so the
+/// scan is short.
 pub(crate) fn follow_validators(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     if working.kind().is_membership_closed() {
         return Ok(());
@@ -322,7 +322,7 @@ fn current(working: &WorkingState<'_>) -> Result<Vec<(Office, TermRecord)>, Stat
     Ok(terms)
 }
 
-/// Lets each term keep the time that it had left before a leap.
+/// Moves each term by a leap in block time, so that its remaining time is unchanged.
 pub(crate) fn shift(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), StateError> {
     for (office, term) in current(working)? {
         // An election that has opened must not open again.
@@ -345,7 +345,8 @@ pub(crate) fn shift(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), St
     Ok(())
 }
 
-/// Keeps dismissed holders out of their roles in a block whose time has gone back.
+/// Handles a rewind of block time: ends again the terms of dismissed holders, which would otherwise
+/// be running again.
 pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     for (office, term) in current(working)? {
         let is_dismissed = matches!(office, Office::Role(..))

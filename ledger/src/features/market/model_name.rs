@@ -30,8 +30,8 @@ fn name_key(kind: NetworkKind, listing: &Listing) -> Option<Vec<u8>> {
     has_name.then(|| key(&namespace(kind, &listing.seller), &[&name.0]))
 }
 
-/// Gives the listing `id` its name, and closes the listing that had this name. The seller must be
-/// allowed to close that one, unless its node has left.
+/// Assigns the model name to listing `id`, and closes the listing that previously held the name.
+/// The seller must be allowed to close that listing, unless its node has left.
 pub(super) fn take(
     working: &mut WorkingState<'_>,
     id: &Hash,

@@ -213,8 +213,8 @@ impl Publish {
             max_if(is_divisible, u64::MAX),
         )?;
 
-        // Only what the ledger itself hands over has a price. It cannot see whether a seller
-        // delivers a blob.
+        // Only items that the ledger itself transfers may have a price, because it cannot see
+        // whether a seller delivers a blob.
         let has_price = is_divisible || !Defence::FreeContent.is_on();
         within(
             Field::Price,

@@ -80,7 +80,7 @@ pub(crate) fn pay_model_calls(
     income: Uftns,
 ) -> Result<(), ExecError> {
     let listing: Option<Listing> = working.read(&Listing::key(id))?;
-    let Some(mut listing) = listing.filter(|it| matches!(it.item, Item::Model(_))) else {
+    let Some(mut listing) = listing.filter(|listing| matches!(listing.item, Item::Model(_))) else {
         return Ok(());
     };
 

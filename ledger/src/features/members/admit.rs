@@ -249,8 +249,8 @@ impl AdmitMember {
             return Err(Rejection::BadApplication.into());
         }
 
-        // This check precedes the next two, so an applicant that retries after a lost answer learns
-        // that it succeeded.
+        // Check this before the uses and the expiry, so that an applicant that retries after a lost
+        // reply learns that it was admitted.
         let account = self.application.account();
         if let Some(member) = members.iter().find(|member| member.account == account) {
             return Err(Rejection::AlreadyMember(member.node).into());

@@ -167,8 +167,8 @@ impl RevokeInvitation {
     }
 }
 
-/// Returns the latest expiry that is plausible at `now`. A later one was set by a clock that was
-/// far ahead.
+/// Returns the latest expiry that is plausible at `now`. An invitation that expires later must have
+/// been created while the clock was far ahead.
 pub(super) fn latest_plausible_expiry(now: TimeMs) -> TimeMs {
     now.plus_ms(MAX_INVITATION_MS).plus_ms(PERIOD_MS)
 }
@@ -199,23 +199,23 @@ pub(crate) fn on_recovery(working: &mut WorkingState<'_>) -> Result<(), StateErr
 /// the earliest expiry.
 fn make_room(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     let latest = latest_plausible_expiry(working.now);
-    let (postdated, all): (Vec<_>, Vec<_>) = working
+    let (postdated, remaining): (Vec<_>, Vec<_>) = working
         .invitations()?
         .into_iter()
         .partition(|old| old.expires > latest);
     for old in &postdated {
         working.remove(InvitationRecord::key(&old.key));
     }
-    if all.len() < MAX_INVITATIONS {
+    if remaining.len() < MAX_INVITATIONS {
         return Ok(());
     }
 
     let full = Rejection::TooMany {
         what: Limit::Invitations,
-        found: all.len() as u64,
+        found: remaining.len() as u64,
         max: MAX_INVITATIONS as u64,
     };
-    let oldest = all
+    let oldest = remaining
         .iter()
         .filter(|old| !old.is_usable(working.now))
         .min_by_key(|old| old.expires)

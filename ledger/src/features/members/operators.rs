@@ -66,8 +66,9 @@ pub(crate) fn check_operator_keys(
     Ok(())
 }
 
-/// Revokes the invitations that a member without one of these keys has created, and the open admin
-/// invitation with which it joined. Otherwise a replaced operator could join again as an operator.
+/// Revokes the invitations of members whose key is not in `keys`: those that they created, and any
+/// operator invitation with uses left that they joined with. Otherwise a replaced operator could
+/// join again as an operator.
 pub(crate) fn revoke_invitations_except(
     working: &mut WorkingState<'_>,
     keys: &[PublicKey],
@@ -76,7 +77,7 @@ pub(crate) fn revoke_invitations_except(
     let is_operator = |node: &NodeId| {
         members
             .iter()
-            .any(|it| it.node == *node && keys.contains(&it.account_key))
+            .any(|member| member.node == *node && keys.contains(&member.account_key))
     };
 
     for invitation in working.invitations()? {

@@ -1,5 +1,5 @@
-//! Proof of possession. No two members may have the same key, so without it a member could claim a
-//! key that it sees in a pending transaction.
+//! Proof of possession of a key. Keys must be unique among members, so without the proof a member
+//! could block an applicant by claiming a key that it sees in a pending transaction.
 
 use crate::keys::{PublicKey, Signature, verify};
 use crate::rejection::Rejection;

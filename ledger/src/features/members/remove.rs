@@ -120,7 +120,8 @@ fn expel(working: &mut WorkingState<'_>, node: NodeId) -> Result<(), ExecError> 
         .read(&MemberRecord::key(node))?
         .ok_or(Rejection::UnknownNode(node))?;
 
-    // The removed node receives no more blocks. With this record, any member can tell it why.
+    // The removed node receives no more blocks. This record lets any member tell it that it was
+    // removed.
     let record: NodeRecord = working.must_read(&NodeRecord::key(node))?;
     working.write(index::removed_transport(&record.transport_key), &node);
     leave::remove(working, node)?;
@@ -136,13 +137,13 @@ fn expel(working: &mut WorkingState<'_>, node: NodeId) -> Result<(), ExecError> 
     }
 }
 
-/// Takes a temporary member off its invitation, and keeps what is needed to record the work that it
-/// has finished.
+/// Removes a temporary member from its invitation's list, and keeps a reduced node record so that
+/// its finished work can still be recorded.
 fn retire_temporary(working: &mut WorkingState<'_>, node: NodeRecord) -> Result<(), ExecError> {
     if let Some(mut invitation) = working
         .invitations()?
         .into_iter()
-        .find(|it| it.admitted.contains(&node.id))
+        .find(|invitation| invitation.admitted.contains(&node.id))
     {
         invitation.admitted.retain(|other| *other != node.id);
         working.write(InvitationRecord::key(&invitation.key), &invitation);

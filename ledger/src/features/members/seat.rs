@@ -147,8 +147,9 @@ impl SeatValidators {
             .members()?
             .into_iter()
             .find(|member| member.account_key == *key);
-        let is_other_validator =
-            signer.is_some_and(|it| it.node != sender && chain.validators.get(it.node).is_some());
+        let is_other_validator = signer.is_some_and(|member| {
+            member.node != sender && chain.validators.get(member.node).is_some()
+        });
         let message = approval_hash(&chain.context, chain.epoch, &self.validators);
         Ok(is_other_validator && verify(key, message.as_bytes(), signature))
     }

@@ -129,13 +129,13 @@ impl PolicyChange {
         working: &mut WorkingState<'_>,
         proposal: ProposalId,
     ) -> Result<Option<Denial>, StateError> {
-        let own = working
+        let enacted = working
             .denial(&self.target)?
             .filter(|denial| denial.proposal == proposal);
-        if own.is_some() {
+        if enacted.is_some() {
             working.remove(Denial::key(&self.target));
         }
-        Ok(own)
+        Ok(enacted)
     }
 
     fn deny(&self, working: &mut WorkingState<'_>, proposal: ProposalId, is_provisional: bool) {

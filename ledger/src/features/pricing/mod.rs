@@ -1,7 +1,7 @@
 //! Pricing of work: the charges on top of the base price that the host signs.
 //!
-//! Requesters in access-list regions pay no premium. No fund pays a part of any price, because a
-//! requester that owns the host could then collect that money without a service.
+//! Requesters in access-list regions pay no premium. No fund subsidises any price, because a
+//! requester that owns the host could then collect the subsidy without doing any work.
 
 mod charges;
 mod price;

@@ -76,14 +76,14 @@ impl BondRecord {
     pub(crate) fn take(&mut self, role: StakeRole, amount: Uftns) -> Uftns {
         let mut wanted = amount.0;
         let bonded = self.bonded.entry(role).or_default();
-        let own = bonded.0.min(wanted);
-        bonded.0 = bonded.0.saturating_sub(own);
-        wanted = wanted.saturating_sub(own);
+        let deducted = bonded.0.min(wanted);
+        bonded.0 = bonded.0.saturating_sub(deducted);
+        wanted = wanted.saturating_sub(deducted);
 
         for part in self.unbonding.iter_mut().filter(|part| part.role == role) {
-            let own = part.amount.0.min(wanted);
-            part.amount.0 = part.amount.0.saturating_sub(own);
-            wanted = wanted.saturating_sub(own);
+            let deducted = part.amount.0.min(wanted);
+            part.amount.0 = part.amount.0.saturating_sub(deducted);
+            wanted = wanted.saturating_sub(deducted);
         }
 
         self.bonded.retain(|_, amount| !amount.is_zero());

@@ -71,14 +71,14 @@ impl ProveEquivocation {
         working: &mut WorkingState<'_>,
         call: &Call,
     ) -> Result<Slashed, ExecError> {
-        let shown = &*self.0;
+        let evidence = &*self.0;
         let context = working.chain.context;
-        contradict(shown, &context).map_err(Rejection::BadEvidence)?;
+        check_conflict(evidence, &context).map_err(Rejection::BadEvidence)?;
 
-        let place = shown.place();
+        let place = evidence.place();
         let seat = working.slashable_validator(place.epoch, place.validator)?;
-        if !shown.is_signed_by(&seat.key, &context) {
-            return Err(Rejection::BadEvidence(match shown {
+        if !evidence.is_signed_by(&seat.key, &context) {
+            return Err(Rejection::BadEvidence(match evidence {
                 Equivocation::Votes { .. } => EvidenceFlaw::VoteSignature,
                 Equivocation::Headers { .. } => EvidenceFlaw::HeaderSignature,
             })
@@ -115,10 +115,10 @@ impl ProveEquivocation {
 
 /// Checks that the two messages conflict: they must be for this chain, share a `SigningSlot` and
 /// differ.
-fn contradict(shown: &Equivocation, context: &ChainContext) -> Result<(), EvidenceFlaw> {
+fn check_conflict(evidence: &Equivocation, context: &ChainContext) -> Result<(), EvidenceFlaw> {
     let must = |holds: bool, why| if holds { Ok(()) } else { Err(why) };
-    let [one, other] = shown.places();
-    match shown {
+    let [one, other] = evidence.places();
+    match evidence {
         Equivocation::Votes {
             first: SignedVote { vote: a, .. },
             second: SignedVote { vote: b, .. },
@@ -156,13 +156,13 @@ pub(crate) fn penalize(
 ) -> Result<(Uftns, Uftns), ExecError> {
     let key = BondRecord::key(offender);
     let mut record: BondRecord = working.read(&key)?.unwrap_or_default();
-    let answering = record.answering(role);
-    if answering.is_zero() {
+    let slashable = record.answering(role);
+    if slashable.is_zero() {
         return Ok((Uftns::ZERO, Uftns::ZERO));
     }
 
     let part = |of: Uftns, ppm: u64| u128::from(of.0).saturating_mul(u128::from(ppm));
-    let wanted = u64::try_from(part(answering, share_ppm).div_ceil(1_000_000)).unwrap_or(u64::MAX);
+    let wanted = u64::try_from(part(slashable, share_ppm).div_ceil(1_000_000)).unwrap_or(u64::MAX);
     let amount = record.take(role, Uftns(wanted));
     working.write(key, &record);
 

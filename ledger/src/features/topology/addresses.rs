@@ -64,9 +64,9 @@ impl ChangeAddresses {
         let is_trusted =
             working.kind().trusts_reports() || sponsorship::is_paid_by_validator(working, call);
         let is_reachable = !self.addresses.is_empty() && is_trusted;
-        let is_known =
+        let is_unchanged =
             record.addresses == self.addresses && (record.service.is_reachable || !is_reachable);
-        if is_known && !record.must_resubmit_addresses() {
+        if is_unchanged && !record.must_resubmit_addresses() {
             return Err(Rejection::AlreadyDone(Done::AddressesSet).into());
         }
 

@@ -115,12 +115,12 @@ impl AttestSector {
         record.missing = record.missing_voters(&sector);
 
         // The heads are anchored once a majority of the voters has reported the same ones.
-        let alike = record
+        let matching = record
             .reports
             .values()
             .filter(|heads| **heads == self.heads)
             .count();
-        if record.anchored.is_none() && alike.saturating_mul(2) > sector.voters.len() {
+        if record.anchored.is_none() && matching.saturating_mul(2) > sector.voters.len() {
             record.anchored = Some(self.heads);
         }
 
@@ -139,13 +139,14 @@ impl AttestSector {
         Ok(SectorAttested {
             sector: self.sector,
             period: self.period,
-            reports: alike as u64,
+            reports: matching as u64,
             anchored,
             left,
         })
     }
 
-    /// Changes a seat if the voters that stay have all attested, which shows that they are online.
+    /// Changes at most one of the sector's seats, and only if enough of the remaining voters have
+    /// attested, which shows that they are online.
     fn review_seats(
         &self,
         working: &mut WorkingState<'_>,

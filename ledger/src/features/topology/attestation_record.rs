@@ -70,8 +70,8 @@ impl SectorAttestationRecord {
     /// Returns `(node, is_offline)` for each node whose status has just reached a majority.
     /// `agentless` lists the voters without agents, which belong to no sector.
     ///
-    /// A final record can hold the report of a former voter. It then decides nothing more, so that
-    /// no seat counts twice.
+    /// Decides nothing if the record holds the report of a former voter, which a final record can.
+    /// Otherwise that voter's seat would count twice.
     pub(super) fn count_offline(
         &mut self,
         away: &BTreeSet<NodeId>,
@@ -90,8 +90,9 @@ impl SectorAttestationRecord {
         let voters = sector.voters.len() as u64;
         // Each report adds one to a count, so check whether this report was the one that reached
         // the majority.
-        let is_decided = |alike: u64| {
-            alike.saturating_mul(2) > voters && alike.saturating_sub(1).saturating_mul(2) <= voters
+        let is_decided = |agreeing: u64| {
+            agreeing.saturating_mul(2) > voters
+                && agreeing.saturating_sub(1).saturating_mul(2) <= voters
         };
 
         let mut decided = Vec::new();
@@ -102,13 +103,13 @@ impl SectorAttestationRecord {
                 *count = count.saturating_add(1);
             }
 
-            let said_away = self.away.get(node).map_or(0, |count| u64::from(*count));
-            let alike = if is_away {
-                said_away
+            let away_reports = self.away.get(node).map_or(0, |count| u64::from(*count));
+            let agreeing = if is_away {
+                away_reports
             } else {
-                reports.saturating_sub(said_away)
+                reports.saturating_sub(away_reports)
             };
-            if is_decided(alike) {
+            if is_decided(agreeing) {
                 decided.push((*node, is_away));
             }
         }

@@ -45,13 +45,13 @@ pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
     grants::close(working, &node.account)?;
     working.remove(index::node_of_transport(&node.transport_key));
     working.remove(index::node_of_account(&node.account));
-    let own = [
+    let node_keys = [
         index::hardware(id),
         index::zone(id),
         index::demotion(id),
         RetiredHostKeys::key(id),
     ];
-    for key in own.into_iter().chain(node.possible_volunteer_keys()) {
+    for key in node_keys.into_iter().chain(node.possible_volunteer_keys()) {
         if working.get(&key)?.is_some() {
             working.remove(key);
         }

@@ -76,11 +76,11 @@ pub(crate) fn assign_clusters(
             index: record.first_open,
         };
         let cluster_key = ClusterRecord::key(id);
-        let known: Option<ClusterRecord> = working.read(&cluster_key)?;
-        if known.is_none() {
+        let existing: Option<ClusterRecord> = working.read(&cluster_key)?;
+        if existing.is_none() {
             record.clusters = record.clusters.saturating_add(1);
         }
-        let mut cluster = known.unwrap_or_else(|| ClusterRecord {
+        let mut cluster = existing.unwrap_or_else(|| ClusterRecord {
             id,
             agents: Vec::new(),
             away: 0,

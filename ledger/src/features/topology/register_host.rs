@@ -129,7 +129,7 @@ impl RegisterHost {
         let Ok(count @ 1..) = u32::try_from(self.agents.len()) else {
             return Ok(None);
         };
-        check_number(working, node, count)?;
+        check_agent_limits(working, node, count)?;
         service::mark_online(working, node, period_of(working.now))?;
         let sector = match node.sector {
             Some(sector) => sector,
@@ -188,7 +188,11 @@ impl RegisterHost {
 
 /// Enforces the limits on agents per host. A new host has a low limit until it has been online for
 /// `PROVEN_DAYS` days, because each agent uses cluster capacity.
-fn check_number(working: &WorkingState<'_>, node: &NodeRecord, more: u32) -> Result<(), Rejection> {
+fn check_agent_limits(
+    working: &WorkingState<'_>,
+    node: &NodeRecord,
+    more: u32,
+) -> Result<(), Rejection> {
     let owned = node.agent_count().saturating_add(u64::from(more));
     let limit = working.parameter(Parameter::NewHostAgents);
     if limit > 0 && !node.service.is_proven() && owned > limit {

@@ -63,8 +63,8 @@ impl Service {
         self.away_since.is_some()
     }
 
-    /// Returns whether the host was seen on day `period` or later. A day after `today` came from a
-    /// wrong clock.
+    /// Returns whether the host was seen on day `period` or later. A recorded day after `today`
+    /// came from a wrong clock, and is ignored.
     const fn has_seen(&self, period: u64, today: u64) -> bool {
         period <= self.seen && self.seen <= today
     }

@@ -119,12 +119,12 @@ impl WorkingState<'_> {
 
     /// Returns up to `count` volunteers of each group in the index, those with the fewest seats.
     pub(super) fn least_loaded_volunteers(&self, count: usize) -> Result<Vec<NodeId>, StateError> {
-        let mut found = Vec::new();
+        let mut volunteers = Vec::new();
         for (is_proven, is_demoted) in index::VOLUNTEER_GROUPS {
             for (key, value) in self.scan(&index::volunteers(is_proven, is_demoted), count)? {
-                found.push(decode_record(&key, &value)?);
+                volunteers.push(decode_record(&key, &value)?);
             }
         }
-        Ok(found)
+        Ok(volunteers)
     }
 }

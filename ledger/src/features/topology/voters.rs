@@ -18,8 +18,8 @@ pub const MAX_HUB_SEATS: u32 = 4;
 /// Maximum number of nodes to scan in a private mesh. Far above its expected size.
 const MAX_NODES: usize = 100_000;
 
-/// A node's claim to a seat, best first. Only attested accounts outrank validators, because Sybil
-/// nodes can serve for a few days at almost no cost.
+/// A node's rank as a candidate for a seat, best first. Only attested accounts outrank validators,
+/// because Sybil nodes can serve for a few days at almost no cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tier {
     ProvenVolunteer,
@@ -157,9 +157,9 @@ pub(super) fn replace_in(
     Ok(())
 }
 
-/// Gives the seat with the weakest claim to a candidate with a stronger one, if there is one. This
-/// relieves hubs that have withdrawn or are unreachable, and then validators. A sector with two
-/// voters gets a third instead.
+/// Replaces the lowest-ranked voter with a better candidate, if there is one. Hubs that have
+/// withdrawn or are unreachable are replaced first, and then validators. A sector with two voters
+/// gets a third instead.
 ///
 /// Call it only when all voters are known to be online, because the Raft group needs a quorum while
 /// the new voter catches up.
@@ -290,15 +290,15 @@ pub(super) fn agentless(
     working: &WorkingState<'_>,
     sector: &SectorRecord,
 ) -> Result<Vec<NodeId>, ExecError> {
-    let mut found = Vec::new();
+    let mut agentless = Vec::new();
     for voter in &sector.voters {
         let node: Option<NodeRecord> = working.read(&NodeRecord::key(*voter))?;
-        found.extend(
+        agentless.extend(
             node.filter(|node| node.sector.is_none())
                 .map(|node| node.id),
         );
     }
-    Ok(found)
+    Ok(agentless)
 }
 
 /// Returns the best online candidate for a seat in `sector`.
@@ -363,9 +363,9 @@ fn drop_open_attestations(
     Ok(())
 }
 
-/// Returns the best reachable candidates from `own` and the stored nodes other than `but`. Prefers,
-/// in order: online nodes, the better [`Tier`], `own`, nodes that vote in fewer sectors, and lower
-/// ids.
+/// Returns the reachable candidates for a seat, best first, from `own` and the stored nodes that
+/// are not in `excluded`. Prefers, in order: online nodes, the better [`Tier`], `own`, nodes that
+/// vote in fewer sectors, and lower ids.
 ///
 /// With fewer validators than seats, new volunteers are left out. They would otherwise get the
 /// other seats at once, and two Sybil nodes could outvote the only validator.
@@ -373,10 +373,11 @@ fn drop_open_attestations(
 /// It reads only the validators and the first few entries of the index of volunteers.
 fn candidates(
     working: &WorkingState<'_>,
-    but: &[NodeId],
+    excluded: &[NodeId],
     own: Option<&NodeRecord>,
 ) -> Result<Vec<NodeRecord>, ExecError> {
-    let volunteers = working.least_loaded_volunteers(SECTOR_VOTERS.saturating_add(but.len()))?;
+    let volunteers =
+        working.least_loaded_volunteers(SECTOR_VOTERS.saturating_add(excluded.len()))?;
     let ids: BTreeSet<NodeId> = working
         .chain
         .validators
@@ -387,12 +388,12 @@ fn candidates(
         .collect();
 
     let mut nodes: Vec<NodeRecord> = own.into_iter().cloned().collect();
-    for id in ids.into_iter().filter(|id| !but.contains(id)) {
+    for id in ids.into_iter().filter(|id| !excluded.contains(id)) {
         nodes.extend(working.read::<NodeRecord>(&NodeRecord::key(id))?);
     }
 
     let mut ranked = Vec::new();
-    let first = own.map(|own| own.id);
+    let own_id = own.map(|own| own.id);
     for node in nodes {
         ranked.push((Tier::of_candidate(working, &node)?, node));
     }
@@ -407,7 +408,7 @@ fn candidates(
         (
             node.service.is_away(),
             *tier,
-            Some(node.id) != first,
+            Some(node.id) != own_id,
             node.voter_seats,
             node.id,
         )

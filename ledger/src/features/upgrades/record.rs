@@ -100,12 +100,16 @@ impl ProtocolRecord {
             return None;
         }
 
-        let runs_it = |node: &NodeId| {
+        let supports_voted = |node: &NodeId| {
             self.signals
                 .get(node)
                 .is_some_and(|newest| *newest >= voted)
         };
-        let (ready, missing) = validators.0.iter().map(|seat| seat.node).partition(runs_it);
+        let (ready, missing) = validators
+            .0
+            .iter()
+            .map(|seat| seat.node)
+            .partition(supports_voted);
 
         // Require a quorum plus half of the remaining validators. Validators that have not upgraded
         // stop at activation, so with a bare quorum a single further failure would halt the chain.

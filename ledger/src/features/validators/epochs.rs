@@ -21,21 +21,21 @@ pub(crate) fn note(working: &mut WorkingState<'_>) -> Result<bool, StateError> {
     }
 
     let now = working.now;
-    let last = working.tip.time;
+    let last_block_time = working.tip.time;
     let window_ms = working.parameter(Parameter::UnbondingMs);
-    let mut known = working.scan(EpochRecord::PREFIX, MAX_EPOCHS)?.into_iter();
+    let mut stored = working.scan(EpochRecord::PREFIX, MAX_EPOCHS)?.into_iter();
 
     // Records are ordered by epoch. Drop the oldest to make room for the new one.
-    let surplus = known.len().saturating_add(1).saturating_sub(MAX_EPOCHS);
-    for (old, _) in known.by_ref().take(surplus) {
+    let surplus = stored.len().saturating_add(1).saturating_sub(MAX_EPOCHS);
+    for (old, _) in stored.by_ref().take(surplus) {
         working.remove(old);
     }
 
-    for (old, value) in known {
+    for (old, value) in stored {
         let mut record: EpochRecord = decode_record(&old, &value)?;
-        let ended = *record.ended.get_or_insert(last);
+        let ended = *record.ended.get_or_insert(last_block_time);
         if record.accepts_evidence(now, window_ms) {
-            if ended == last {
+            if ended == last_block_time {
                 working.write(old, &record);
             }
         } else {

@@ -46,7 +46,7 @@ pub struct Candidate {
     pub expires: TimeMs,
 }
 
-/// One round of reports.
+/// One round of readiness reports from the requested validators.
 #[derive(
     Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
 )]
@@ -79,7 +79,8 @@ impl PendingSeats {
             .find(|candidate| candidate.seat.node == node)
     }
 
-    /// Returns the seats that a readiness check asks: the validators that stay, and the candidates.
+    /// Returns the seats that must report in a readiness check: the validators that stay, and the
+    /// candidates.
     pub fn requested(&self, current: &ValidatorSet) -> Vec<Validator> {
         self.staying(current)
             .chain(self.candidates.iter().map(|candidate| candidate.seat))
@@ -103,8 +104,8 @@ impl PendingSeats {
     ///
     /// - Only a ready candidate gets a seat. From [`BYZANTINE_SEATS`] validators on, it replaces
     ///   the first of `overdue`.
-    /// - The new set never has two validators, because it would stop if either did. One of the two
-    ///   goes on alone.
+    /// - The new set never has two validators, because it would stop if either failed. One of the
+    ///   two continues alone instead.
     /// - A quorum of the new set is ready.
     pub fn next_set(
         &self,
@@ -141,7 +142,7 @@ impl PendingSeats {
         }
 
         if seats.len() == 2 {
-            // A candidate must not take the chain from a validator that stays.
+            // Prefer the validator that already has a seat over a candidate.
             let is_seated = |seat: &Validator| current.get(seat.node).is_some();
             if seats.iter().any(is_seated) {
                 seats.retain(is_seated);

@@ -167,7 +167,7 @@ pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> 
     let now = working.now;
     let age_ms = now.0.abs_diff(pending.check.opened_at.0);
     let must_open = if pending.check.is_open {
-        // The chain has stalled, so the reports say nothing about the present.
+        // The chain stalled during the check, so its reports are stale. Start again.
         age_ms > READINESS_CHECK_MS.saturating_mul(2)
     } else {
         // An approval expires only in a check, so that a long outage does not end it.

@@ -93,11 +93,11 @@ pub(crate) fn replace_key(
     let current = upcoming(working)?;
     let mut pending = pending(working)?;
     let requested = pending.requested(&current);
-    let own = requested
+    let own_seat = requested
         .iter()
         .find(|seat| seat.account == *account)
         .copied();
-    let own = own.ok_or(Rejection::Unknown(Missing::ValidatorAccount(*account)))?;
+    let own_seat = own_seat.ok_or(Rejection::Unknown(Missing::ValidatorAccount(*account)))?;
 
     working.must_not_be_jailed(account)?;
     if requested
@@ -116,18 +116,18 @@ pub(crate) fn replace_key(
         if is_recent
             && epoch
                 .validators
-                .get(own.node)
-                .is_some_and(|seat| seat.key != own.key)
+                .get(own_seat.node)
+                .is_some_and(|seat| seat.key != own_seat.key)
         {
-            return Err(Rejection::AlreadyDone(Done::ValidatorKeyReplaced(own.node)).into());
+            return Err(Rejection::AlreadyDone(Done::ValidatorKeyReplaced(own_seat.node)).into());
         }
     }
 
-    // The node's first report opens a check. Opening one here would let it restart the checks of
-    // others at will.
-    pending.approve(Validator { key, ..own }, working.now);
+    // Do not open a check here: the node could then restart other nodes' checks at will. Its first
+    // report opens one.
+    pending.approve(Validator { key, ..own_seat }, working.now);
     store(working, pending)?;
-    Ok(own.node)
+    Ok(own_seat.node)
 }
 
 /// Stores the changes that are still pending.

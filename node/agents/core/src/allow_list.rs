@@ -33,7 +33,8 @@ impl AllowList {
         Self(vec![Allowed::Owner])
     }
 
-    /// Returns whether anyone but the owner in person may call the agent.
+    /// Returns whether anyone other than the owner may call the agent. The owner's tokens and
+    /// logins count as others.
     pub fn allows_others(&self) -> bool {
         self.0.iter().any(|caller| *caller != Allowed::Owner)
     }

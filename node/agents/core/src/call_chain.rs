@@ -18,8 +18,8 @@ pub struct CallChain {
     pub callers: Vec<AgentId>,
     /// True if the call has effects, so that the agent must not start it again after a crash.
     pub at_most_once: bool,
-    /// True if the requester takes an accepted order for a started one, so that a busy host must
-    /// refuse it.
+    /// True if the requester treats an accepted order as started. A busy host must then refuse the
+    /// order instead of queueing it.
     pub must_not_queue: bool,
     /// Who made the call on the requester's node.
     pub caller: CallerKind,

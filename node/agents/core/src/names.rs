@@ -34,25 +34,26 @@ pub struct Claim {
     pub is_temporary: bool,
 }
 
-/// These members use a name that one of them has restricted, and the caller knows none of them for
-/// it.
+/// The members that compete for a name. One of them has restricted it, and the caller has no
+/// earlier resolution that decides between them.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Ambiguous(pub BTreeSet<AccountId>);
 
 /// Resolves a name. `own` is the caller's own agent, `others` are the other agents that allow the
-/// caller, and `known` is the last result.
+/// caller, and `previous` is the last result.
 ///
 /// # Errors
-/// Fails if only the caller can tell whose restricted name it means.
-pub fn resolve(own: Option<Claim>, others: &[Claim], known: Reach) -> Result<Reach, Ambiguous> {
+/// Fails if several members claim a restricted name, so that the caller must name the owner.
+pub fn resolve(own: Option<Claim>, others: &[Claim], previous: Reach) -> Result<Reach, Ambiguous> {
     if let Some(own) = own.filter(|own| own.is_restricted) {
         return Ok(Reach::Only(own.owner));
     }
 
-    // Only the name's owner and the caller can open it again.
+    // A restricted name stays with its owner, until that owner lifts the restriction or the caller
+    // attaches its own agent.
     if own.is_none() {
-        match known {
-            Reach::Only(owner) if !has_opened(owner, others) => return Ok(known),
+        match previous {
+            Reach::Only(owner) if !has_opened(owner, others) => return Ok(previous),
             Reach::Provisional(owner) if !has_opened(owner, others) => {
                 return sole_owner(owner, others).map(Reach::Provisional);
             }
@@ -61,7 +62,7 @@ pub fn resolve(own: Option<Claim>, others: &[Claim], known: Reach) -> Result<Rea
     }
 
     let has_permanent =
-        known == Reach::Permanent || own.iter().chain(others).any(|claim| !claim.is_temporary);
+        previous == Reach::Permanent || own.iter().chain(others).any(|claim| !claim.is_temporary);
     let mut pool = others.to_vec();
     pool.retain(|claim| !(has_permanent && claim.is_temporary));
 
@@ -71,7 +72,7 @@ pub fn resolve(own: Option<Claim>, others: &[Claim], known: Reach) -> Result<Rea
         let owners: BTreeSet<_> = pool.iter().map(|claim| claim.owner).collect();
         return if owners.len() > 1 {
             Err(Ambiguous(owners))
-        } else if claim.is_temporary || known == Reach::Permanent {
+        } else if claim.is_temporary || previous == Reach::Permanent {
             Ok(Reach::Provisional(claim.owner))
         } else {
             Ok(Reach::Only(claim.owner))

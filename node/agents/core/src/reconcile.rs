@@ -79,9 +79,12 @@ fn update_for(
 
 fn wanted_class(record: &AgentRecord, observed: Option<&Observed>) -> AgentClass {
     let skill = Skill::of(record.capabilities).unwrap_or(Skill::Run);
-    let Some(observed) = observed.filter(|_| skill != Skill::Review) else {
+    let Some(observed) = observed else {
         return skill.class();
     };
+    if skill == Skill::Review {
+        return skill.class();
+    }
     let Some((median_us, p95_us)) = observed.response_us else {
         return record.class;
     };

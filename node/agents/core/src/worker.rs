@@ -7,8 +7,8 @@ use super::{Done, LeaseId, Offer, OfferKind, TrackRecord, Usage, WorkError};
 /// Maximum number of queued offers while the agent is at its concurrency limit. Paid tasks are
 /// rejected instead of queued, because another agent can run them sooner.
 const WAITING_MAX: usize = 8;
-/// An offer's caller checks its lease twice per second. A gap this long means that the node was
-/// suspended.
+/// A gap of this length between two lease checks means that the node was suspended. An offer's
+/// caller normally checks twice per second.
 pub(super) const PAUSE_US_MIN: u64 = 2_000_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -285,9 +285,9 @@ impl Worker {
                     (now_us >= until_us).then_some((*id, WorkError::Lost))
                 }
                 Stage::Waiting { since_us } => {
-                    let is_left = offer.kind == OfferKind::Task
+                    let is_stale = offer.kind == OfferKind::Task
                         && now_us.saturating_sub(since_us) >= self.lease_us;
-                    (is_left || !is_present).then_some((*id, WorkError::Absent))
+                    (is_stale || !is_present).then_some((*id, WorkError::Absent))
                 }
             });
 

@@ -24,7 +24,7 @@ pub enum Actor {
     Person(Arc<Person>),
 }
 
-/// One report about an event, without its address.
+/// One progress report about an event, without the event's and the agent's ids.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Step {
     pub(super) state: ReportState,
@@ -73,7 +73,8 @@ impl Step {
         }
     }
 
-    /// Corrects an actor's result with the reason why its gate did not open.
+    /// Combines an actor's result with the reason why its gate did not open. That reason wins,
+    /// unless the actor itself failed first.
     pub(super) fn without_start(self, why: &NoStart) -> Self {
         match why {
             NoStart::Cancelled => Self::new(ReportState::Cancelled),

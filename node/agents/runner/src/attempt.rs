@@ -23,9 +23,9 @@ use super::gate::{Gate, GateControl, NoStart};
 
 /// Polling interval for cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Timeout for a part of an answer. The node holds it for up to two minutes while the requester is
-/// behind or cut off. The heartbeats of a model call wait as long, because its requester waits for
-/// a suspended node.
+/// Timeout for sending one chunk of an answer. The node holds the request for up to two minutes
+/// while the requester is slow or disconnected. A model call's heartbeats use the same timeout,
+/// because its requester waits for a suspended node.
 pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(150);
 /// Maximum log bytes buffered between two heartbeats. The oldest bytes are dropped first.
 pub(super) const LOG_BYTES_MAX: usize = 8 << 10;
@@ -103,7 +103,8 @@ impl Attempt {
     }
 
     /// Calls [`GateControl::release`], and ends the attempt if the work must not run. After a
-    /// start, it waits until a report no longer competes with other programs that start at T.
+    /// start, it sleeps briefly, so that the report does not compete for the CPU with other
+    /// programs that start at T.
     pub(super) fn release(
         &self,
         control: &GateControl,
@@ -202,8 +203,8 @@ impl Call for Attempt {
         Self::is_over(self)
     }
 
-    /// A part is never sent twice, because the node may have taken it. The failure is permanent,
-    /// because a requester can cause it by not reading.
+    /// Sends one chunk without retries, because the node may already have received it. A failure is
+    /// permanent, because a requester can cause it by not reading.
     fn send(&self, head: Option<Head>, bytes: &[u8]) -> Result<(), FailRequest> {
         let Some((client, lease)) = &self.node else {
             return Ok(());

@@ -74,7 +74,8 @@ impl GateControl {
         self.next::<()>()?;
         let window = await_go();
 
-        // In this order, a pause between the two readings cannot make the start early.
+        // Read the wall clock first. A pause between the two readings then delays the start, and
+        // never makes it early.
         let now_us = wall_us();
         let now = BootTimeUs::now();
         let to_boot_us = |time_us: i64| now.plus_us(time_us.saturating_sub(now_us)).0;

@@ -18,7 +18,7 @@ use super::attempt::{Answer, Attempt, Backend};
 
 /// The shortest time between two checks. A failing server is checked this often.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The further wait before a healthy server is checked again, unless an answer ends first.
+/// Additional wait before a healthy server is checked again. The end of an answer cuts it short.
 const IDLE_PAUSE: Duration = Duration::from_secs(4);
 
 /// A model whose server may stop, load or unload it, or be replaced by another at the same address.
@@ -48,10 +48,10 @@ impl Watched {
         }
     }
 
-    /// Returns whether to ask the server now, after the report `last`.
+    /// Returns whether the server may be checked now, given the `last` report.
     ///
-    /// A server of an unknown kind may handle one request at a time. A question would then time out
-    /// during an answer, or even end it, as in llama-cpp-python.
+    /// A server of an unknown kind may handle only one request at a time. A health check during an
+    /// answer would then time out, or even abort the answer, as in llama-cpp-python.
     fn may_check(&self, last: &ModelReport) -> bool {
         last.state != ModelState::Unknown || self.answering.load(Ordering::Relaxed) == 0
     }

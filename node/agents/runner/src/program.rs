@@ -88,7 +88,7 @@ enum Purpose {
 }
 
 /// The result of a program run that was not cancelled.
-struct Run {
+struct ProgramRun {
     status: ExitStatus,
     printed: Printed,
     dir: RunDir,
@@ -135,7 +135,7 @@ impl Backend for Program {
     }
 }
 
-impl Run {
+impl ProgramRun {
     fn into_answer(self, offer: &Offer, attempt: &Attempt) -> Answer {
         let Self {
             status,
@@ -148,7 +148,8 @@ impl Run {
             status.signal().map(u8::try_from),
         ) {
             (Some(Ok(code)), _) => code,
-            // An exit code would tell the caller of an at-most-once call that its outcome is known.
+            // Report a signal as an exit code, except in an at-most-once call. There, an exit code
+            // would wrongly tell the caller that the outcome is known.
             (_, Some(Ok(signal))) if !offer.at_most_once => {
                 let exit = Exit::Signal(signal);
                 let separator = if stderr.last().is_none_or(|last| *last == b'\n') {
@@ -248,7 +249,7 @@ impl Program {
     /// environment relies.
     pub fn locate(path: &str) -> Result<PathBuf> {
         let folders = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
-        let found = if path.contains('/') {
+        let executable = if path.contains('/') {
             Some(Path::new(path).to_owned()).filter(|file| is_executable(file))
         } else {
             env::split_paths(&folders)
@@ -256,12 +257,12 @@ impl Program {
                 .find(|file| is_executable(file))
         };
 
-        let found = found.ok_or_else(|| {
+        let executable = executable.ok_or_else(|| {
             UsageError(format!(
                 "cannot start {path}: it is not an executable file or a command in PATH"
             ))
         })?;
-        Ok(std::path::absolute(found)?)
+        Ok(std::path::absolute(executable)?)
     }
 
     /// Sets variables for the program, in addition to those that it inherits.
@@ -275,7 +276,7 @@ impl Program {
     /// Gives each run its own working directory that mirrors `home`, so that concurrent runs share
     /// no new files.
     pub fn with_private_directories(mut self, home: PathBuf) -> Self {
-        // The mirror has another parent directory.
+        // Make `../` paths absolute, because the mirror has a different parent directory.
         for word in self
             .arguments
             .iter_mut()
@@ -366,10 +367,10 @@ impl Program {
         input: &[u8],
         attempt: &Attempt,
         gate: Option<Gate>,
-    ) -> Result<Run, FailRequest> {
+    ) -> Result<ProgramRun, FailRequest> {
         if gate.is_some() {
-            // The file may have changed since the agent was attached, and `exec` would tell only at
-            // T.
+            // Check the program now. It may have changed since the agent was attached, and `exec`
+            // would fail only at T.
             Self::locate(&self.path).map_err(|error| FailRequest::retryable(error.to_string()))?;
         }
 
@@ -423,7 +424,8 @@ impl Program {
         let mut child = command.spawn().map_err(|error| {
             FailRequest::retryable(format!("cannot start the program: {error}"))
         })?;
-        // The command's copy of the gate would hide the reaper's death.
+        // Close the command's copy of the gate socket, which would otherwise hide the reaper's
+        // death.
         drop(command);
 
         let ends = watch(&mut child, purpose, input.to_vec(), attempt.clone());
@@ -432,7 +434,7 @@ impl Program {
             FailRequest::retryable(format!("cannot wait for the program: {error}"))
         })?;
 
-        Ok(Run {
+        Ok(ProgramRun {
             status,
             printed: printed.map_err(|failure| with_last_stderr_line(failure, &ends))?,
             dir,
@@ -452,8 +454,8 @@ fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) 
         return ends;
     };
     let pid = Pid::from_child(child);
-    let tell_stdout = sender.clone();
-    let tell_stderr = sender.clone();
+    let stdout_sender = sender.clone();
+    let stderr_sender = sender.clone();
 
     if let Some(mut stdin) = child.stdin.take() {
         thread::spawn(move || stdin.write_all(&input));
@@ -469,9 +471,9 @@ fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) 
                 .map(|_| bytes),
             Purpose::Action(_) => Ok(copy_to_log(stdout, &logger)),
         };
-        tell_stdout.send(Ended::Stdout(read))
+        stdout_sender.send(Ended::Stdout(read))
     });
-    thread::spawn(move || tell_stderr.send(Ended::Stderr(copy_to_log(stderr, &attempt))));
+    thread::spawn(move || stderr_sender.send(Ended::Stderr(copy_to_log(stderr, &attempt))));
 
     thread::spawn(move || {
         // Do not reap the child yet, so that its process group ID cannot be reused.
@@ -543,7 +545,7 @@ pub(super) fn has_exited(child: &Child) -> bool {
     )
 }
 
-/// Kills the child's process group. Something is left in it only if the reaper was killed or
+/// Kills the child's process group. The group still has members only if the reaper was killed or
 /// suspended.
 fn kill_group(child: &mut Child) {
     // Both calls fail only if the process has already exited.

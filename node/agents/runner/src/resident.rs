@@ -77,7 +77,7 @@ impl<'a> Resident<'a> {
             note(format_args!(
                 "The program stopped ({reason}); restarting in {pause:?}."
             ));
-            if self.rest(reason, pause).is_break() {
+            if self.report_exit_and_wait(reason, pause).is_break() {
                 return Ok(());
             }
         }
@@ -118,7 +118,7 @@ impl<'a> Resident<'a> {
     /// restart request, `Continue(false)` for an exit, and `Break` if supervision must stop.
     fn watch(&self, child: &Child, backoff: &mut RestartDelay) -> ControlFlow<(), bool> {
         while !has_exited(child) {
-            let answer = self.ask(None)?;
+            let answer = self.poll_node(None)?;
             if answer.restart {
                 return ControlFlow::Continue(true);
             }
@@ -134,9 +134,9 @@ impl<'a> Resident<'a> {
 
     /// Reports the exit to the node and waits for `pause`. `mesh30k doctor --fix` can end the wait
     /// early.
-    fn rest(&self, reason: String, mut pause: Duration) -> ControlFlow<()> {
+    fn report_exit_and_wait(&self, reason: String, mut pause: Duration) -> ControlFlow<()> {
         let mut ended = Some(reason);
-        while !self.ask(ended.take())?.restart && !pause.is_zero() {
+        while !self.poll_node(ended.take())?.restart && !pause.is_zero() {
             thread::sleep(pause.min(POLL_INTERVAL));
             pause = pause.saturating_sub(POLL_INTERVAL);
         }
@@ -144,7 +144,7 @@ impl<'a> Resident<'a> {
     }
 
     /// Polls the node for instructions. If the node is unreachable, the program keeps running.
-    fn ask(&self, ended: Option<String>) -> ControlFlow<(), SuperviseAnswer> {
+    fn poll_node(&self, ended: Option<String>) -> ControlFlow<(), SuperviseAnswer> {
         let log = std::mem::take(&mut *self.log.lock());
         let log = String::from_utf8_lossy(&log).into_owned();
         match self

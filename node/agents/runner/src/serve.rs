@@ -102,12 +102,12 @@ impl Server {
             // Save the state before the result is delivered.
             let state = std::mem::take(&mut *attempt.state());
             if state != call.state {
-                let kept = client.call(
+                let saved = client.call(
                     routes::WORK_STATE
                         .at(&call.lease)
                         .with(&StateRequest { state }),
                 );
-                let Accepted {} = kept.map_err(|error| {
+                let Accepted {} = saved.map_err(|error| {
                     FailRequest::retryable(format!("cannot save the agent's state: {error}"))
                 })?;
             }
@@ -115,7 +115,7 @@ impl Server {
         });
 
         let took = millis(monotonic_us().saturating_sub(begun_us));
-        let said = match (deliver(client, call, &answer), answer) {
+        let summary = match (deliver(client, call, &answer), answer) {
             (Err(ClientError::Refused(problem)), Err(_)) if problem.status == 409 => {
                 format!("ended after {took}: it was cancelled, or answered elsewhere")
             }
@@ -134,7 +134,7 @@ impl Server {
         };
 
         if prints_result {
-            note(format_args!("  {}  {said}", call.offer.key.short()));
+            note(format_args!("  {}  {summary}", call.offer.key.short()));
         }
     }
 
@@ -218,7 +218,7 @@ impl Server {
     }
 }
 
-/// Says that a call is ready, and polls for its start time. Returns `None` if the call must not
+/// Reports that a call is ready, and polls for its start time. Returns `None` if the call must not
 /// start.
 fn await_window(
     client: &ApiClient,

@@ -48,12 +48,12 @@ pub struct Subscriber {
     session: String,
     actor: Actor,
     limit: SpanMs,
-    events: Mutex<BTreeMap<EventId, Known>>,
+    events: Mutex<BTreeMap<EventId, TrackedEvent>>,
     is_stopping: AtomicBool,
 }
 
 /// An event that the agent was told to prepare for.
-struct Known {
+struct TrackedEvent {
     at_us: i64,
     /// `None` once the agent's part has ended.
     controls: Option<Controls>,
@@ -65,7 +65,8 @@ struct Known {
 struct Controls {
     attempt: Attempt,
     control: Arc<GateControl>,
-    /// Takes the window, or `None` to cancel. Only the first value counts.
+    /// Sends the start window to the event's thread, or `None` to cancel. Only the first value
+    /// counts.
     cue: SyncSender<Option<StartWindow>>,
 }
 
@@ -116,7 +117,8 @@ impl Subscriber {
 
                 // The node removes an agent that was detached during the poll.
                 notices.retain(|notice| notice.agents.contains(&self.agent));
-                // Cancellations come first, because a go that is read after T acts at once.
+                // Handle cancellations before `Go` notices, because a `Go` that is read after T
+                // starts the action at once.
                 notices.sort_by_key(|notice| matches!(notice.kind, NoticeKind::Go { .. }));
 
                 for notice in notices {
@@ -142,7 +144,7 @@ impl Subscriber {
             .events
             .lock()
             .values()
-            .filter_map(|known| known.controls.as_ref())
+            .filter_map(|tracked| tracked.controls.as_ref())
         {
             controls.cancel();
             controls.attempt.end();
@@ -174,21 +176,22 @@ impl Subscriber {
         None
     }
 
-    /// Returns a new part to run, or fails with the report that declines it.
+    /// Handles one notice. Returns a new part to run, if any. The error is the report that declines
+    /// the event.
     fn handle(&self, notice: Notice) -> Result<Option<Part>, Step> {
         let controls = self
             .events
             .lock()
             .get(&notice.event)
-            .and_then(|known| known.controls.clone());
+            .and_then(|tracked| tracked.controls.clone());
         let is_ready = self
             .events
             .lock()
             .get(&notice.event)
-            .is_some_and(|known| known.is_ready);
+            .is_some_and(|tracked| tracked.is_ready);
 
         match (notice.kind, controls) {
-            // A restarted node asks again.
+            // A restarted node sends `Prepare` again, so repeat the report.
             (NoticeKind::Prepare { .. }, Some(_)) if is_ready => {
                 self.report(notice.event, Step::new(ReportState::Ready))
             }
@@ -238,14 +241,16 @@ impl Subscriber {
     ) -> Result<Option<Part>, Step> {
         let mut events = self.events.lock();
         let forgotten_before_us = wall_us().saturating_sub(REMEMBER_US);
-        events.retain(|_, known| known.controls.is_some() || known.at_us >= forgotten_before_us);
+        events.retain(|_, tracked| {
+            tracked.controls.is_some() || tracked.at_us >= forgotten_before_us
+        });
 
         if events.contains_key(&event.id) || self.is_stopping() {
             return Ok(None);
         }
         if events
             .values()
-            .filter(|known| known.controls.is_some())
+            .filter(|tracked| tracked.controls.is_some())
             .count()
             >= OPEN_EVENTS_MAX
         {
@@ -266,7 +271,7 @@ impl Subscriber {
 
         events.insert(
             event.id,
-            Known {
+            TrackedEvent {
                 at_us: event.at_us,
                 controls: Some(controls.clone()),
                 is_ready: false,
@@ -352,7 +357,7 @@ impl Subscriber {
             self.events
                 .lock()
                 .entry(event.id)
-                .and_modify(|known| known.is_ready = true);
+                .and_modify(|tracked| tracked.is_ready = true);
             self.report(event.id, Step::new(ReportState::Ready));
 
             let wait_us = event
@@ -384,8 +389,8 @@ impl Subscriber {
             (_, None) => "cancelled".to_owned(),
         };
         self.report(id, last);
-        if let Some(known) = self.events.lock().get_mut(&id) {
-            known.controls = None;
+        if let Some(tracked) = self.events.lock().get_mut(&id) {
+            tracked.controls = None;
         }
         note(format_args!("  event {id}  {outcome}"));
     }

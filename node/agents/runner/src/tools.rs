@@ -98,8 +98,7 @@ impl ToolServer {
         })
     }
 
-    /// Starts a server once, and returns an agent name that is made of the name that it gives
-    /// itself.
+    /// Starts a server once, and derives an agent name from the name that the server reports.
     pub fn ask_name(program: &Program) -> Result<AgentName> {
         let given = Connection::open(program, &|| false)?
             .server_name()
@@ -146,7 +145,7 @@ impl ToolServer {
     }
 
     /// Restarts the server if it has stopped, and declares its tools if they have changed. Returns
-    /// both.
+    /// the connection and the tools.
     fn refresh(&self, is_over: IsOver) -> Result<(Arc<Connection>, Vec<Tool>)> {
         let mut state = self.state.lock();
         if !state.connection.is_alive() {
@@ -156,7 +155,7 @@ impl ToolServer {
         }
 
         let listed = state.connection.list(is_over).inspect_err(|_| {
-            // A server that does not answer may hang.
+            // Stop a server that does not answer, because it may be hung.
             if !is_over() {
                 state.connection.stop();
             }
@@ -283,7 +282,7 @@ fn answer_of(result: &CallToolResult) -> Answer {
         return Err(exit(TOOL_FAILED, &text));
     }
 
-    // An exit code would let `retries` repeat a call that has succeeded.
+    // Fail without an exit code, because one would let `retries` repeat a call that has succeeded.
     if text.len() > OUTPUT_BYTES_MAX {
         let bytes = text.len();
         let reason = format!(

@@ -113,19 +113,19 @@ impl Checkpoints {
         .map(drop)
     }
 
-    /// Like [`Self::reset`], but moves any state that `name` has under another id. A fork may have
-    /// undone that id.
+    /// Like [`Self::reset`], but takes over any state that `name` has under another id. A fork of
+    /// the ledger may have reverted that id's registration.
     pub(crate) fn assign(&self, agent: AgentId, name: AgentName) -> Result<(), FileError> {
         let has_state =
             |entry: &Entry| entry.content.name == Some(name) && !entry.content.state.is_empty();
-        let found = self
+        let previous = self
             .0
             .entries
             .lock()
             .iter()
             .find(|(_, it)| has_state(it))
             .map(|(id, it)| (*id, Arc::clone(&it.content)));
-        let Some((old, content)) = found else {
+        let Some((old, content)) = previous else {
             return self.reset(agent, name);
         };
         if old != agent {
@@ -141,8 +141,8 @@ impl Checkpoints {
             .is_none_or(|content| content.state.is_empty() || content.name == Some(name))
     }
 
-    /// Returns those of `agents` that no checkpoint ties to a name. Only they suit a subscriber
-    /// without a checkpoint.
+    /// Returns the `agents` whose checkpoints have no name. A subscriber without a checkpoint may
+    /// take only such an id.
     pub(crate) fn unnamed(&self, mut agents: BTreeSet<AgentId>) -> BTreeSet<AgentId> {
         agents.retain(|agent| {
             self.content(*agent)
@@ -151,16 +151,16 @@ impl Checkpoints {
         agents
     }
 
-    /// Saves `state` if the callback `may` returns `true`. The callback runs under the write lock.
+    /// Saves `state` if `is_allowed` returns `true`. The callback runs under the write lock.
     /// Returns whether the state was saved.
     pub(crate) fn set_state(
         &self,
         agent: AgentId,
         state: String,
-        may: impl Fn() -> bool,
+        is_allowed: impl Fn() -> bool,
     ) -> Result<bool, FileError> {
         self.change(agent, |old| {
-            old.filter(|_| may()).map(|old| Content {
+            old.filter(|_| is_allowed()).map(|old| Content {
                 name: old.name,
                 state,
                 log: old.log.clone(),
@@ -177,7 +177,7 @@ impl Checkpoints {
         agent: AgentId,
         log: Vec<LogRow>,
     ) -> Result<Option<(EncryptedCheckpoint, bool)>, FileError> {
-        let _turn = self.0.writing.lock();
+        let _write_guard = self.0.writing.lock();
         let Some(entry) = self.entry(agent) else {
             return Ok(None);
         };
@@ -197,7 +197,7 @@ impl Checkpoints {
         } else {
             self.write(
                 agent,
-                after(entry.version),
+                next_version(entry.version),
                 Arc::new(Content {
                     log,
                     ..Content::clone(&entry.content)
@@ -218,8 +218,7 @@ impl Checkpoints {
         copy.open(&self.0.key, agent)
     }
 
-    /// Returns the one of the `lost` agents that had `name` in the backup whose checkpoints are in
-    /// `replica_dir`.
+    /// Returns the `lost` agent that had `name`, according to the restored backup in `replica_dir`.
     pub(crate) fn find_in_backup(
         &self,
         replica_dir: &Path,
@@ -244,11 +243,11 @@ impl Checkpoints {
         version: u64,
         content: Content,
     ) -> Result<bool, FileError> {
-        let _turn = self.0.writing.lock();
+        let _write_guard = self.0.writing.lock();
         if self.entry(agent).is_some() {
             return Ok(false);
         }
-        self.write(agent, after(version), Arc::new(content))
+        self.write(agent, next_version(version), Arc::new(content))
             .map(|_| true)
     }
 
@@ -269,14 +268,14 @@ impl Checkpoints {
         agent: AgentId,
         make: impl FnOnce(Option<&Content>) -> Option<Content>,
     ) -> Result<bool, FileError> {
-        let _turn = self.0.writing.lock();
+        let _write_guard = self.0.writing.lock();
         let old = self.entry(agent);
         let Some(content) = make(old.as_ref().map(|old| &*old.content)) else {
             return Ok(false);
         };
         self.write(
             agent,
-            after(old.map_or(0, |old| old.version)),
+            next_version(old.map_or(0, |old| old.version)),
             Arc::new(content),
         )
         .map(|_| true)
@@ -308,7 +307,9 @@ impl Checkpoints {
     }
 }
 
-fn after(version: u64) -> u64 {
+/// Returns a higher version. It is at least the wall clock in microseconds, so it doubles as a
+/// timestamp.
+fn next_version(version: u64) -> u64 {
     version.saturating_add(1).max(wall_us().unsigned_abs())
 }
 

@@ -148,7 +148,9 @@ impl ReplicaStore {
                 .iter()
                 .filter(|(it, _)| !is_holder(*it) && host_of(roster, *it) != Some(self.me));
             for (other, _) in unwanted {
-                drop(std::fs::remove_file(self.folder.join(other.to_string())));
+                if let Err(error) = std::fs::remove_file(self.folder.join(other.to_string())) {
+                    tracing::debug!(%error, "could not delete an unneeded checkpoint replica");
+                }
             }
             return Err(Refusal::Full);
         }
@@ -161,13 +163,13 @@ fn host_of(roster: &Roster, agent: AgentId) -> Option<NodeId> {
     roster.agents.get(&agent).map(|agent| agent.node)
 }
 
-/// Returns whether a new replica of size `bytes` fits within the storage limits. `kept` yields a
+/// Returns whether a new replica of size `bytes` fits within the storage limits. `stored` yields a
 /// pair `(same_host, size)` for each stored replica. `same_host` is true if that replica and the
 /// new one are from the same host.
-fn has_capacity(kept: impl Iterator<Item = (bool, u64)>, bytes: u64) -> bool {
+fn has_capacity(stored: impl Iterator<Item = (bool, u64)>, bytes: u64) -> bool {
     let add =
         |(host, all), (is_same, bytes)| (if is_same { host + bytes } else { host }, all + bytes);
-    let (host, all): (u64, u64) = kept.fold((bytes, bytes), add);
+    let (host, all): (u64, u64) = stored.fold((bytes, bytes), add);
     host <= HOST_MIB_MAX << 20 && all <= ALL_MIB_MAX << 20
 }
 

@@ -31,19 +31,20 @@ pub enum WaitFor {
 
 /// Where the newest decryptable replica was found.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum ReplicaSource {
     AtHolder,
     InBackup,
     Nowhere,
 }
 
 impl WaitFor {
-    pub(crate) fn is_over(self, silent: usize, found: Found) -> bool {
+    /// Returns whether the restore may proceed, given that `silent` holders have not responded.
+    pub(crate) fn is_over(self, silent: usize, found: ReplicaSource) -> bool {
         match self {
             _ if silent == 0 => true,
             Self::All => false,
-            Self::Quorum => silent < COPIES && found == Found::AtHolder,
-            Self::AnyReplica => found != Found::Nowhere,
+            Self::Quorum => silent < COPIES && found == ReplicaSource::AtHolder,
+            Self::AnyReplica => found != ReplicaSource::Nowhere,
         }
     }
 }
@@ -113,7 +114,12 @@ mod tests {
     #[test]
     fn only_operator_may_restore_possibly_stale_replica() {
         let most_silent = |wait: WaitFor| {
-            [Found::AtHolder, Found::InBackup, Found::Nowhere].map(|found| {
+            [
+                ReplicaSource::AtHolder,
+                ReplicaSource::InBackup,
+                ReplicaSource::Nowhere,
+            ]
+            .map(|found| {
                 (0..=5)
                     .rfind(|silent| wait.is_over(*silent, found))
                     .unwrap()

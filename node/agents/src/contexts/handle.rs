@@ -104,7 +104,8 @@ impl Contexts {
                 tracing::warn!(%name, context = %version.tree, "the files of an agent's context are missing");
                 lost.push(version.tree);
 
-                // No other host may know the switch, so this one must remember to fetch it again.
+                // This may be the only host that knows the switch, so remember to fetch its files
+                // again.
                 if let Some(switch) = state
                     .registers
                     .switches()
@@ -317,7 +318,8 @@ impl Contexts {
         })
     }
 
-    /// Saves before it deletes, so that the file never names a deleted directory. Calls must not
+    /// Saves the registers if they have changed, then deletes unused context directories. This
+    /// order ensures that the saved file never refers to a deleted directory. Calls must not
     /// overlap.
     pub(super) async fn save_and_collect(
         &self,
@@ -367,7 +369,7 @@ impl State {
     }
 
     /// Returns the latest switch that an agent has made, refused or is catching up with.
-    pub(super) fn known(&self, name: AgentName) -> Option<Version> {
+    pub(super) fn latest_version(&self, name: AgentName) -> Option<Version> {
         self.registers
             .decided(name)
             .max(self.missed.get(&name).map(|missed| missed.switch.version))

@@ -89,8 +89,9 @@ impl Peers {
         // Without the pin, an operator could read any directory of this node by naming it in an
         // event.
         let blobs = self.blobs.clone();
-        let found = spawn_blocking("context-pin", move || blobs.find(&tree.hash.to_string())).await;
-        match found.map_err(|error| Failure::internal(error.to_string()))? {
+        let lookup =
+            spawn_blocking("context-pin", move || blobs.find(&tree.hash.to_string())).await;
+        match lookup.map_err(|error| Failure::internal(error.to_string()))? {
             Ok(info)
                 if info
                     .pin
@@ -129,9 +130,9 @@ impl Peers {
         Ok(self.blobs.fetch_tree(&ticket, context.tree, &[]).await?)
     }
 
-    /// Chooses the hosts to ask in a round. Few hosts are all asked, which needs no current
-    /// registry. Otherwise each round samples the hosts with one of `names`, and the names take
-    /// turns to come first.
+    /// Chooses the hosts to query in a round. In a small cluster all hosts are queried, which works
+    /// without an up-to-date registry. Otherwise each round samples the hosts that run one of
+    /// `names`, starting from a different name each time.
     pub(super) async fn choose(&self, names: &BTreeSet<AgentName>, round: usize) -> Vec<NodeId> {
         let Some(first) = round
             .checked_rem(names.len())

@@ -29,8 +29,7 @@ use crate::kill_switch::KillSwitch;
 
 const TICK: Duration = Duration::from_millis(250);
 const ROUND_RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Interval between rounds without a cause. They find the switches that a network partition has
-/// hidden.
+/// Interval between periodic rounds, which discover switches missed during a network partition.
 const ROUND_INTERVAL_MS: u64 = 15_000;
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
 /// Maximum number of events in one answer. The next round brings the rest.
@@ -216,7 +215,7 @@ impl ContextService {
         state.doubts.needs_round(now) || (state.doubts.is_in_use() && periodic_at <= now)
     }
 
-    /// Runs one round. Returns whether every chosen host has told all that it knows.
+    /// Runs one round of queries. Returns `true` if every chosen host gave a complete answer.
     async fn ask_peers(&self, round: usize) -> bool {
         let digests = self.digests();
         let names: BTreeSet<AgentName> = digests.iter().map(|it| it.name).collect();
@@ -266,13 +265,13 @@ impl ContextService {
             .map(|(&agent, &(name, _))| ContextDigest {
                 agent,
                 name,
-                known: state.known(name),
+                known: state.latest_version(name),
             })
             .collect()
     }
 
-    /// Takes note of switches that a host claims to have made. No peer can bring a switch forward.
-    /// Returns `false` if that host must be asked again.
+    /// Records the switches that another host reports having made. A peer cannot make a switch take
+    /// effect before its scheduled time. Returns `false` if that host must be queried again.
     fn learn(&self, events: Vec<SignedEvent>) -> bool {
         if events.is_empty() {
             return true;
@@ -318,7 +317,7 @@ impl ContextService {
                 && self.peers.selects(event, self.peers.mesh.me(), *agent);
             if is_selected
                 && allow.allows(&owner, &caller)
-                && state.known(*name) < Some(switch.version)
+                && state.latest_version(*name) < Some(switch.version)
             {
                 state.missed.insert(
                     *name,
@@ -339,7 +338,8 @@ impl ContextService {
                 let version = switch.version;
                 let event = switch.certificate.event.id;
                 match self.obtain_missed(switch).await {
-                    // A freeze stops a late switch as it stops a punctual one.
+                    // A freeze blocks catching up on a missed switch, just as it blocks a scheduled
+                    // one.
                     Ok(_) if self.kill_switch.is_frozen(agent) => {}
                     Ok(prepared) => match self.contexts.switch(agent, &prepared) {
                         Ok(_) => {
@@ -360,8 +360,8 @@ impl ContextService {
         }
     }
 
-    /// Asks the sender even if the files are here, because a dishonest host may pass on a cancelled
-    /// switch.
+    /// Fetches the context of a missed switch. The sender is contacted even if the files are
+    /// already stored locally, because a dishonest host may relay a cancelled switch.
     async fn obtain_missed(
         &self,
         switch: Arc<Switch<SignedEvent>>,

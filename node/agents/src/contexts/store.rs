@@ -245,8 +245,9 @@ fn write_tree(
     Ok(())
 }
 
-/// Returns a file of a context that is missing or has the wrong size. Hashing gigabytes would delay
-/// the node's start. A lost listing proves nothing, and the context may be the only copy.
+/// Returns a file of a context that is missing or has the wrong size. Only sizes are checked,
+/// because hashing gigabytes would delay startup. A missing listing does not count as damage, since
+/// this may be the only copy of the context.
 fn damaged_file(directory: &Path) -> io::Result<Option<PathBuf>> {
     let listing = if_present(fs::read(directory.with_extension(LISTING)))?;
     let tree = listing

@@ -16,7 +16,8 @@ use super::ArrivalHandle;
 /// due.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 
-/// Reports a broken connection, which drops the poll before it has returned.
+/// Drop guard that reports a broken connection. A broken connection drops the poll's future before
+/// it returns.
 struct OpenPoll<'a> {
     handle: &'a ArrivalHandle,
     session: Option<SessionId>,
@@ -55,7 +56,8 @@ impl ArrivalHandle {
         after: u64,
         wait: Duration,
     ) -> Result<Vec<DeliveredNotice>, SubscriberError> {
-        // Declared first, so that the channel is already closed when it reports.
+        // Declared first, so that it is dropped last: the answer channel is then already closed
+        // when the guard reports the disconnect.
         let mut open = OpenPoll {
             handle: self,
             session: None,

@@ -95,8 +95,8 @@ impl Action {
         }
     }
 
-    /// Returns the unreported steps once their changes of context are on disk, so that no crash can
-    /// undo a report.
+    /// Returns the unreported steps, but only once the context switch is saved on disk. Otherwise a
+    /// crash could undo a switch that was already reported.
     fn take_reportable(&mut self) -> Vec<(AgentId, Progress)> {
         if self.unreported.is_empty() || self.context().is_some_and(|staged| !staged.is_saved()) {
             return Vec::new();
@@ -118,7 +118,13 @@ impl Action {
             )),
         };
         self.files = Files::Absent;
-        Some(fetched.map(|staged| self.files = Files::Ready(staged)))
+        Some(match fetched {
+            Ok(staged) => {
+                self.files = Files::Ready(staged);
+                Ok(())
+            }
+            Err(miss) => Err(miss),
+        })
     }
 }
 
@@ -194,8 +200,8 @@ impl AttachedAgents for Agents<'_> {
         }
 
         let action = self.events.get(&event).ok_or(MissReason::NotReady)?;
-        // The signature decides who acts, not the cluster lead. Only the class may have changed
-        // since the selection.
+        // Check the selection against the signed event, so that a cluster lead cannot add agents.
+        // Skip the class, which may have changed since the selection.
         let event = &action.signed.event;
         let record = self
             .context

@@ -1,5 +1,5 @@
-//! The host's end of an orchestrator's direct line, which works while a coordinator or cluster lead
-//! is down.
+//! The host's side of direct delivery from the orchestrator, which works while a coordinator or
+//! cluster lead is down.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,8 @@ impl Host {
     ) -> Result<(), Refusal> {
         context.check_event(&signed, now)?;
         let event = signed.event.id;
-        // The first copy counts, because anybody who may sign events can reuse an id.
+        // Use the first copy of the event that arrived, because anyone who may sign events could
+        // reuse its id.
         let orchestrator = self
             .actions
             .signed(event)

@@ -84,14 +84,14 @@ impl AgentLatencies {
     /// Returns each agent's impedance for the heartbeat. The one-way delay is the cluster lead's
     /// estimate minus the processing time.
     pub(super) fn impedances(&mut self) -> BTreeMap<AgentId, Impedance> {
-        let known = |measured: &mut Measured| {
+        let cached_impedance = |measured: &mut Measured| {
             let impedance = measured.impedance.unwrap_or_else(|| measured.impedance());
             measured.impedance = Some(impedance);
             impedance
         };
         self.agents
             .iter_mut()
-            .map(|(agent, measured)| (*agent, known(measured)))
+            .map(|(agent, measured)| (*agent, cached_impedance(measured)))
             .collect()
     }
 }

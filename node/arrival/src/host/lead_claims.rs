@@ -11,7 +11,7 @@ struct Claim {
     node: NodeId,
     tenure: Tenure,
     /// Receive time of the latest message with this claim (wall clock).
-    heard_us: i64,
+    received_us: i64,
 }
 
 /// The newest lease that incoming messages claim for each cluster. A claim is not verified, and may
@@ -20,11 +20,11 @@ struct Claim {
 pub(super) struct LeadClaims(BTreeMap<ClusterId, Claim>);
 
 impl LeadClaims {
-    /// Records a message's claim. A higher fencing token excludes lower ones for only one lease
-    /// duration after its last use, so that a false token cannot exclude the real lead for good.
+    /// Records a message's claim. A higher fencing token outranks lower ones for only one lease
+    /// duration after its last use, so that a false token cannot exclude the real lead permanently.
     pub(super) fn note(&mut self, now_us: i64, cluster: ClusterId, node: NodeId, tenure: Tenure) {
-        let is_outranked = self.0.get(&cluster).is_some_and(|known| {
-            known.tenure > tenure && now_us.abs_diff(known.heard_us) < LEASE_US.unsigned_abs()
+        let is_outranked = self.0.get(&cluster).is_some_and(|claim| {
+            claim.tenure > tenure && now_us.abs_diff(claim.received_us) < LEASE_US.unsigned_abs()
         });
         if !is_outranked {
             self.0.insert(
@@ -32,7 +32,7 @@ impl LeadClaims {
                 Claim {
                     node,
                     tenure,
-                    heard_us: now_us,
+                    received_us: now_us,
                 },
             );
         }

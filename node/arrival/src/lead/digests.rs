@@ -37,14 +37,14 @@ impl Digests {
         context: &Context,
         host: NodeId,
         releases: &[&AgentAnswer],
-        said: &EventAnswers,
+        answers: &EventAnswers,
     ) -> Vec<AnswerGroup> {
-        let Some(&expected) = self.0.get(&said.event) else {
-            return said.groups.clone();
+        let Some(&expected) = self.0.get(&answers.event) else {
+            return answers.groups.clone();
         };
 
         let truth = expected.to_string();
-        let (right, wrong): (Vec<_>, Vec<_>) = said
+        let (right, wrong): (Vec<_>, Vec<_>) = answers
             .groups
             .iter()
             .cloned()
@@ -73,7 +73,7 @@ impl Digests {
                 .take(MAX_STORED_ANSWER_BYTES)
                 .collect();
             let observation = Observation::Digest {
-                event: said.event,
+                event: answers.event,
                 expected,
                 said: text,
             };

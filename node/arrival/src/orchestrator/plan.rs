@@ -187,8 +187,8 @@ impl Orchestrator {
 fn has_direct_line(context: &Context, programs: &[&AgentRecord], minimum: u32) -> bool {
     let roster = context.topology.roster();
     let hosts: BTreeSet<_> = programs.iter().map(|agent| agent.node).collect();
-    // With a minimum, no program acts without the line, and two nodes behind NATs may fail to
-    // connect.
+    // With a minimum, programs act only on a direct go. Use direct delivery then only if it is sure
+    // to connect, because two nodes behind NAT may fail to.
     let is_dependable = roster.is_connectable(context.me)
         || hosts
             .iter()

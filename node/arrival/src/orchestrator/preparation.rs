@@ -5,21 +5,22 @@ use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::NodeId;
 
-/// The least time in which an event reaches a program, and the program is told to go.
+/// Minimum time for an event to reach a program, and for the program to be told to go.
 const DELIVERY_MIN_US: u64 = 300_000;
-/// The same over three slow links, with a margin for starting a process.
+/// Delivery time over three slow links, with a margin for starting a process.
 const DELIVERY_US: u64 = 1_000_000;
 /// The assumed work time of a program that has not been measured.
 const UNMEASURED_US: u64 = 500_000;
-/// Hosts report their own work times, so one of them must not postpone an event without limit.
+/// Cap on a program's work time. Hosts report these times themselves, and one host must not be able
+/// to postpone an event without limit.
 const WORK_MAX_US: u64 = 30_000_000;
-/// The programs of one host share its cores.
+/// Extra time per program on the busiest host, because the programs of one host share its cores.
 const PER_PROGRAM_US: u64 = 20_000;
 const CONTENTION_MAX_US: u64 = 3_000_000;
 /// The assumed speed at which a host fetches and unpacks a context: 10 MB/s.
 const CONTEXT_BYTES_PER_US: u64 = 10;
-/// The notice that programs get of a distant event. It lets `--in` help a program that is slower
-/// than measured.
+/// Minimum time before a distant T at which programs are told to prepare. With it, a longer `--in`
+/// gives more time to a program that is slower than measured.
 const NOTICE_MIN_MS: u32 = 60_000;
 const NOTICE_MAX_MS: u32 = 3_600_000;
 

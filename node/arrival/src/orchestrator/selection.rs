@@ -46,8 +46,8 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
     };
 
     let now = context.clock.now().mesh;
-    // A live host ends the subscription of a detached id. If the ledger has one, the heartbeat may
-    // predate a new agent.
+    // A live host removes the subscription of a detached id from the ledger. If the id still
+    // subscribes there, it may belong to a new agent that the last heartbeat does not show yet.
     let may_be_reused = |agent: &AgentRecord| {
         needed == Capabilities::ACTUATE
             && !context.view.is_gone(agent.cluster.sector, agent.node, now)
@@ -65,8 +65,8 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
 
     if chosen.is_empty() {
         let mut attached = topology.roster().agents.values().filter(is_wanted);
-        let lacks_subscriber =
-            needed == Capabilities::ACTUATE && !attached.any(|it| it.capabilities.contains(needed));
+        let lacks_subscriber = needed == Capabilities::ACTUATE
+            && !attached.any(|agent| agent.capabilities.contains(needed));
         return Err(if lacks_subscriber {
             EventError::NoSubscriber
         } else {
@@ -78,11 +78,11 @@ pub(super) fn select(context: &Context, params: &PlanParams) -> Result<Selection
     selection.agents.clear();
     let is_everyone = topology.matching(&selection).count() == chosen.len();
     let is_explicit = is_named || request.sample.is_some();
-    // Without a list, a new cluster lead would add the programs that attached since, and the report
-    // would lack them.
+    // List the programs explicitly. Otherwise a new cluster lead would add those that attached
+    // later, and the report would have no rows for them.
     let programs = topology
         .matching(&selection)
-        .filter(|it| it.capabilities.contains(Capabilities::ATTACHED))
+        .filter(|agent| agent.capabilities.contains(Capabilities::ATTACHED))
         .count();
     let emulated = chosen.len().saturating_sub(programs);
     let pins_programs =

@@ -31,7 +31,7 @@ pub(super) struct Subscriptions {
     /// Maps each subscribed sector to its coordinator and the next renewal time.
     asked: BTreeMap<SectorId, (NodeId, i64)>,
     /// Maps each sector to the time of its last report.
-    heard: BTreeMap<SectorId, i64>,
+    reported_at: BTreeMap<SectorId, i64>,
     /// Sectors that timed out and have not reported since.
     missed: BTreeSet<SectorId>,
     /// Time at which the subscription to all sectors ends.
@@ -60,7 +60,8 @@ impl Subscriptions {
         };
 
         self.asked.retain(|sector, _| sectors.contains(sector));
-        self.heard.retain(|sector, _| sectors.contains(sector));
+        self.reported_at
+            .retain(|sector, _| sectors.contains(sector));
         self.missed.retain(|sector| sectors.contains(sector));
         self.machines.retain(|sector, _| sectors.contains(sector));
 
@@ -75,7 +76,7 @@ impl Subscriptions {
             // Subscribe again if the coordinator has changed or the renewal is due.
             let asked = self.asked.get(&sector);
             if asked.is_none_or(|(node, at)| *node != coordinator || *at <= now.wall_us) {
-                let wants_report = !self.heard.contains_key(&sector);
+                let wants_report = !self.reported_at.contains_key(&sector);
                 let again_us = if wants_report {
                     WATCH_FIRST_US
                 } else {
@@ -103,13 +104,13 @@ impl Subscriptions {
         if agents == 0 && self.is_fresh(sector, now_us) {
             return false;
         }
-        self.heard.insert(sector, now_us);
+        self.reported_at.insert(sector, now_us);
         self.missed.remove(&sector);
         true
     }
 
     /// Handles a roster change.
-    pub(super) fn on_moved(&mut self) {
+    pub(super) fn on_roster_changed(&mut self) {
         self.machines.clear();
     }
 
@@ -132,7 +133,7 @@ impl Subscriptions {
     }
 
     fn is_fresh(&self, sector: SectorId, now_us: i64) -> bool {
-        self.heard
+        self.reported_at
             .get(&sector)
             .is_some_and(|at| now_us.saturating_sub(*at) <= FRESH_US)
     }
@@ -149,7 +150,7 @@ impl Subscriptions {
 
     /// Returns the number of subscribed sectors that have reported.
     pub(super) fn reporting(&self) -> u32 {
-        u32::try_from(self.heard.len()).unwrap_or(u32::MAX)
+        u32::try_from(self.reported_at.len()).unwrap_or(u32::MAX)
     }
 }
 

@@ -88,13 +88,13 @@ pub(super) fn apply(rows: &mut [EventAgentRow], outcomes: Vec<AgentOutcome>) {
     for outcome in outcomes {
         let index = rows.binary_search_by_key(&outcome.agent, |row| row.agent);
         if let Some(row) = index.ok().and_then(|index| rows.get_mut(index)) {
-            let is_news =
+            let is_changed =
                 row.miss != outcome.miss || row.stage < Stage::Started && outcome.has_started();
             row.stage = outcome.stage;
             row.start_error_us = outcome.start_error_us;
             row.miss = outcome.miss;
             row.by_standby = outcome.by_standby;
-            if is_news && (row.miss.is_some() || !row.is_on_time()) {
+            if is_changed && (row.miss.is_some() || !row.is_on_time()) {
                 log_miss(row);
             }
         }

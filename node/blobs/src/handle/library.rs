@@ -39,7 +39,7 @@ pub struct BlobInfo {
     pub replicas: Vec<NodeId>,
 }
 
-/// Where a missing blob may come from.
+/// Restrictions on where a missing blob may be fetched from.
 #[derive(Clone, Copy)]
 struct Search {
     /// The only node to ask.
@@ -149,7 +149,7 @@ impl Blobs {
     /// Like [`Self::obtain`], but accepts only what is public. Use it for a hash that someone else
     /// has chosen.
     ///
-    /// A private copy on this node does not count, because a hash is no secret.
+    /// A private copy on this node is ignored, because knowing a hash must not grant access.
     ///
     /// # Errors
     /// Also fails if the blob is shared only with certain nodes, even if this node is one of them.
@@ -366,15 +366,15 @@ impl Blobs {
             .into_iter()
             .map(|pin| pin.blob)
             .chain(self.store.own_from(first, 2));
-        let known = hosted.chain(own.map(|blob| (self.store.me, blob)));
+        let candidates = hosted.chain(own.map(|blob| (self.store.me, blob)));
 
         let prefix = prefix.to_ascii_lowercase();
-        let matching = known.filter(|(_, blob)| blob.hash.to_string().starts_with(&prefix));
-        let mut found: BTreeMap<Hash, _> = matching
+        let matching = candidates.filter(|(_, blob)| blob.hash.to_string().starts_with(&prefix));
+        let mut by_hash: BTreeMap<Hash, _> = matching
             .map(|(owner, blob)| (blob.hash, (owner, blob)))
             .collect();
 
-        match (found.pop_first(), found.is_empty()) {
+        match (by_hash.pop_first(), by_hash.is_empty()) {
             (Some((_, only)), true) => Ok(only),
             (Some(_), false) => Err(BlobError::Invalid(format!(
                 "several blobs start with {shown}; give more digits"
@@ -400,7 +400,7 @@ impl Blobs {
                 let files = self
                     .store
                     .peek(owner, &blob)
-                    .and_then(|root| self.store.reported(self.store.files(&root))?);
+                    .and_then(|root| self.store.ok_or_log(self.store.files(&root))?);
                 (
                     files.is_some(),
                     files

@@ -213,8 +213,8 @@ impl Blobs {
         self.store.import_result(owner, path)
     }
 
-    /// Returns a lease like that of [`Self::import_result`], for a stored blob. After a start, no
-    /// blob is evicted for a minute, so call it before that.
+    /// Leases an already stored blob as a result, like [`Self::import_result`]. After a restart,
+    /// call this within the first minute, during which no blob is evicted.
     ///
     /// It checks only the size. Other nodes receive only verified blocks, but a local reader must
     /// use [`Self::get`].
@@ -289,8 +289,7 @@ impl Blobs {
     /// Returns the leases of a directory, if [`Self::share_tree`] or [`Self::fetch_shared_tree`]
     /// has checked its files in the last half minute. Does not block, and takes constant time.
     ///
-    /// The store gives up the leases of a directory that nobody uses as soon as they are in the
-    /// way.
+    /// The store releases the cached leases of an unused directory as soon as it needs the space.
     pub fn shared_tree(&self, owner: NodeId, root: &BlobRef) -> Option<Arc<LeasedTree>> {
         self.store.shared_tree(owner, root)
     }
@@ -423,8 +422,8 @@ impl Blobs {
         self.check_ticket(ticket, root)
     }
 
-    /// Without this check, a forged ticket would give access to another owner's blobs that are
-    /// already on this node.
+    /// Checks that the ticket is authentic and names this node and `blob`. Otherwise a forged
+    /// ticket would give access to another owner's blobs that are already on this node.
     fn check_ticket(&self, ticket: &Ticket, blob: &BlobRef) -> Result<(), BlobError> {
         let is_valid = ticket.names(self.store.me, &blob.hash) && self.tickets.is_authentic(ticket);
         if is_valid {

@@ -78,8 +78,8 @@ impl Blobs {
     /// Fails like [`Self::check_sale`], and if the seller does not see the purchase within the
     /// stall timeout.
     pub async fn obtain_bought(&self, sale: Sale, buyer: AccountId) -> Result<BlobInfo, BlobError> {
-        // An unpinned listing may be a seller's file that names private blobs, so the seller must
-        // supply them.
+        // Use a local copy only if it is a single file or is pinned. An unpinned directory listing
+        // could come from the seller and name this node's private blobs.
         if let Ok(leases) = self.obtain_known(self.store.me, sale.blob).await
             && (leases.len() == 1 || self.repair.pins.get(&sale.blob.hash).is_some())
         {

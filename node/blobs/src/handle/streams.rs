@@ -18,8 +18,8 @@ use crate::store::{Lease, Protection, Retention, quota_bytes};
 const CHUNK_BYTES: usize = 1 << 20;
 
 impl Blobs {
-    /// Returns whether the store has one of this node's blobs, and must keep it. This does not
-    /// count as a use.
+    /// Returns whether one of this node's blobs is absent, evictable or protected. Does not update
+    /// its LRU position.
     pub fn retention(&self, blob: &BlobRef) -> Retention {
         self.store.retention(blob)
     }

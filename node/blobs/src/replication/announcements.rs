@@ -1,4 +1,4 @@
-//! When this node announces each of its public blobs to each voter that keeps the blob's provider
+//! The schedule for announcing this node's public blobs to the voters that store their provider
 //! records.
 
 use std::collections::BTreeMap;
@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 
-/// A record is renewed after this time per record of this node. A connection costs an estimated 5
-/// kB, so renewals average 100 bytes per second until the interval reaches its maximum.
+/// The renewal interval grows by this much for each of this node's records. A connection costs
+/// about 5 kB, so renewals average 100 bytes per second until the interval reaches its maximum.
 const RENEW_PER_RECORD_MS: u64 = 50_000;
 /// Limits of the renewal interval. It is as short as the traffic allows, because a voter loses its
 /// records in a restart.
@@ -18,10 +18,10 @@ const RETRY_MS_MIN: u64 = 30_000;
 
 /// The schedule of this node's announcements, by voter and blob.
 #[derive(Default)]
-pub(super) struct Announcements(BTreeMap<(NodeId, Hash), Attempt>);
+pub(super) struct Announcements(BTreeMap<(NodeId, Hash), RecordSchedule>);
 
 #[derive(Clone, Copy, Default)]
-struct Attempt {
+struct RecordSchedule {
     next: TimeMs,
     /// Number of consecutive failures.
     failures: u32,
@@ -42,7 +42,7 @@ impl Announcements {
             .collect();
         self.0
             .iter()
-            .filter(|(_, attempt)| attempt.next <= now)
+            .filter(|(_, schedule)| schedule.next <= now)
             .map(|(record, _)| *record)
             .collect()
     }
@@ -52,16 +52,16 @@ impl Announcements {
         let renew_ms = (self.0.len() as u64)
             .saturating_mul(RENEW_PER_RECORD_MS)
             .clamp(RENEW_MS_MIN, RENEW_MS_MAX);
-        let Some(attempt) = self.0.get_mut(&record) else {
+        let Some(schedule) = self.0.get_mut(&record) else {
             return;
         };
-        let retry_ms = Backoff::from_millis(RETRY_MS_MIN, renew_ms).delay_ms(attempt.failures);
-        attempt.failures = if is_stored {
+        let retry_ms = Backoff::from_millis(RETRY_MS_MIN, renew_ms).delay_ms(schedule.failures);
+        schedule.failures = if is_stored {
             0
         } else {
-            attempt.failures.saturating_add(1)
+            schedule.failures.saturating_add(1)
         };
-        attempt.next = started.plus_ms(if is_stored { renew_ms } else { retry_ms });
+        schedule.next = started.plus_ms(if is_stored { renew_ms } else { retry_ms });
     }
 }
 

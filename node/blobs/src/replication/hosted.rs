@@ -201,7 +201,7 @@ impl HostedReplicas {
         if self.table.lock().remove(&(owner, *blob)).is_none() {
             return Ok(());
         }
-        // If a task is using the blob, it is evicted later instead.
+        // This fails if a task is using the blob, which is then left to normal eviction.
         let _ = self.transfer.store.remove_all(owner, blob);
         self.save()
     }
@@ -220,7 +220,7 @@ impl HostedReplicas {
         if expired > 0 { self.save() } else { Ok(()) }
     }
 
-    /// Fetches what is missing or damaged.
+    /// Fetches the missing or damaged parts of a replica, and updates its status.
     async fn refresh(self: Arc<Self>, ticket: Ticket, blob: BlobRef, limit_bytes: u64) {
         let key = (ticket.owner, blob);
         let mut result = self
@@ -257,7 +257,7 @@ impl HostedReplicas {
     }
 
     fn save(&self) -> Result<(), BlobError> {
-        let _turn = self.saving.lock();
+        let _save_guard = self.saving.lock();
         Ok(private_file::save(&self.path, &self.all())?)
     }
 }

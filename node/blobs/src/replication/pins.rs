@@ -98,7 +98,8 @@ impl Pin {
 pub(crate) struct Pins {
     path: PathBuf,
     table: Mutex<BTreeMap<Hash, (Pin, Vec<Lease>)>>,
-    /// Orders writes of the file, so that readers of the table do not wait for the disk.
+    /// Serialises writes to the file. It is separate from `table` so that readers never wait for
+    /// the disk.
     saving: Mutex<()>,
     /// Wakes the repair loop.
     pub(super) changed: Notify,
@@ -192,7 +193,7 @@ impl Pins {
 
     /// Writes the table to disk. Blocks.
     pub(super) fn save(&self) -> Result<(), BlobError> {
-        let _turn = self.saving.lock();
+        let _save_guard = self.saving.lock();
         Ok(private_file::save(&self.path, &self.all())?)
     }
 }

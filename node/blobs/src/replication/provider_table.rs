@@ -13,14 +13,14 @@ const SWEEP_EVERY_MS: u64 = 60_000;
 
 /// Which nodes have announced which blobs.
 ///
-/// An announcement proves nothing, so a new provider never displaces another provider of the same
-/// blob. A full table takes the room from the node with the most records.
+/// Announcements are unverified, so a new provider never displaces another provider of the same
+/// blob. When the table is full, a record of the node with the most records is evicted.
 pub(super) struct ProviderTable {
     by_blob: BTreeMap<Hash, Vec<NodeId>>,
     /// The same records, with their expiry times.
     by_node: BTreeMap<NodeId, BTreeMap<Hash, TimeMs>>,
     /// Number of records that can be added without an eviction.
-    room: usize,
+    free_slots: usize,
     next_sweep: TimeMs,
 }
 
@@ -30,7 +30,7 @@ impl ProviderTable {
         Self {
             by_blob: BTreeMap::new(),
             by_node: BTreeMap::new(),
-            room: records_max,
+            free_slots: records_max,
             next_sweep: TimeMs(0),
         }
     }
@@ -43,7 +43,7 @@ impl ProviderTable {
                 return false;
             }
             self.by_blob.entry(hash).or_default().push(provider);
-            self.room -= 1;
+            self.free_slots -= 1;
         }
         self.by_node
             .entry(provider)
@@ -58,7 +58,7 @@ impl ProviderTable {
     }
 
     fn make_room(&mut self, provider: NodeId) -> bool {
-        if self.room == 0 {
+        if self.free_slots == 0 {
             let needed = self.by_node.get(&provider).map_or(0, BTreeMap::len) + 1;
             let largest = self.by_node.iter().max_by_key(|(_, records)| records.len());
             let largest = largest.filter(|(_, records)| records.len() > needed);
@@ -68,7 +68,7 @@ impl ProviderTable {
                 self.remove(hash, node);
             }
         }
-        self.room > 0
+        self.free_slots > 0
     }
 
     fn sweep(&mut self, now: TimeMs) {
@@ -98,7 +98,7 @@ impl ProviderTable {
             .and_then(|records| records.remove(&hash))
             .is_some()
         {
-            self.room += 1;
+            self.free_slots += 1;
         }
         self.by_blob
             .entry(hash)

@@ -83,7 +83,7 @@ impl Providers {
 
     /// Returns the other nodes that have announced a blob.
     pub(crate) async fn find(&self, transfer: &Transfer, hash: &Hash) -> Vec<NodeId> {
-        let mut found = BTreeSet::from_iter(self.get(hash));
+        let mut providers = BTreeSet::from_iter(self.get(hash));
         let mut keepers = keepers(&transfer.roster.load(), hash);
         let request = GetProviders { hash: *hash };
         keepers.retain(|node| *node != transfer.store.me);
@@ -95,10 +95,10 @@ impl Providers {
         .await
         {
             if let Ok(Some(nodes)) = answer {
-                found.extend(nodes.into_iter().take(PROVIDERS_MAX));
+                providers.extend(nodes.into_iter().take(PROVIDERS_MAX));
             }
         }
-        found
+        providers
             .into_iter()
             .filter(|node| *node != transfer.store.me)
             .collect()

@@ -59,7 +59,9 @@ impl Repair {
             let results = stream::iter(due)
                 .map(|pin| self.check_pin(pin))
                 .buffer_unordered(PINS_AT_ONCE);
-            let announcing = self.providers.announce(&self.transfer, self.public());
+            let announcing = self
+                .providers
+                .announce(&self.transfer, self.public_hashes());
             others.extend(join(results.collect::<Vec<_>>(), announcing).await.0);
             checked = others;
 
@@ -121,7 +123,7 @@ impl Repair {
 
     /// Returns the blobs that this node gives to any node: its public pins, and the public replicas
     /// that it hosts.
-    fn public(&self) -> Vec<Hash> {
+    fn public_hashes(&self) -> Vec<Hash> {
         let pins = self
             .pins
             .all()
@@ -154,7 +156,7 @@ impl Repair {
         self.check_hosts(&pin, &mut replicas, pin.replicas.hosts(), sample)
             .await;
 
-        // Without its own copy, this node has nothing to give to new hosts and needs all the old
+        // Without an intact local copy, this node cannot seed new hosts and must keep all existing
         // ones.
         let mut surplus = Vec::new();
         if blobs.is_some() {

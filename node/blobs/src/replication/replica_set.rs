@@ -100,7 +100,7 @@ impl ReplicaSet {
     /// the one that is offline.
     pub(super) fn trim(&mut self, copies: u8) -> Vec<NodeId> {
         let copies = usize::from(copies);
-        let kept = if self.confirmed().len() >= copies {
+        let keep_count = if self.confirmed().len() >= copies {
             copies
         } else {
             2 * copies
@@ -113,7 +113,7 @@ impl ReplicaSet {
         ranked.sort_unstable();
         let surplus: Vec<NodeId> = ranked
             .into_iter()
-            .skip(kept)
+            .skip(keep_count)
             .map(|(.., node)| node)
             .collect();
         self.0.retain(|node, _| !surplus.contains(node));

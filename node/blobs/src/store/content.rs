@@ -110,15 +110,15 @@ impl Store {
 
     /// Completes a download that has written every block.
     pub(crate) fn finish(&self, lease: &Lease) -> Result<Lease, BlobError> {
-        // After a restart, the count of the earlier blocks was an estimate.
+        // After a restart, the size of the previously downloaded blocks was only estimated.
         self.index
             .lock()
             .count(&(lease.owner(), lease.blob()), lease.blob().size);
         self.install(lease, &lease.path().with_extension(PARTIAL), None)
     }
 
-    /// Moves verified files into place. An intact copy is kept instead, because it may have been
-    /// synced.
+    /// Moves verified files into place. If an intact copy already exists, it is kept instead,
+    /// because it may have been synced to disk.
     fn install(
         &self,
         lease: &Lease,
@@ -146,7 +146,7 @@ impl Store {
 
     /// Logs and counts a failure of the disk, for a caller that cannot return the error. For
     /// example, a peer must not learn why its request is denied.
-    pub(crate) fn reported<T>(&self, result: Result<T, impl Into<BlobError>>) -> Option<T> {
+    pub(crate) fn ok_or_log<T>(&self, result: Result<T, impl Into<BlobError>>) -> Option<T> {
         let result = result.map_err(Into::into);
         if let Err(error @ (BlobError::Io(_) | BlobError::DiskFull)) = &result {
             tracing::warn!(rate_limited = true, %error, "cannot read or write a blob");
@@ -245,8 +245,8 @@ impl Store {
 
 /// Returns whether a blob is complete, and unchanged since its last verification. Does not block.
 pub(super) fn is_verified(lease: &Lease) -> bool {
-    // Copying the stamp frees the lock at once, so that concurrent parts with the same input do not
-    // find it taken.
+    // Copy the stamp and release the lock immediately, so that `try_lock` rarely fails for
+    // concurrent tasks with the same input.
     let verified = lease
         .stored
         .verified
@@ -261,7 +261,7 @@ fn is_current(lease: &Lease, verified: &Option<Stamp>) -> bool {
 
 /// Returns the blobs that may not be on disk yet, each once and with its current stamp.
 fn unsynced(leases: &[Lease]) -> io::Result<BTreeMap<&Path, (&Lease, Stamp)>> {
-    let mut found = BTreeMap::new();
+    let mut unsynced = BTreeMap::new();
     let distinct: BTreeMap<_, _> = leases
         .iter()
         .map(|lease| ((lease.owner(), lease.blob()), lease))
@@ -269,10 +269,10 @@ fn unsynced(leases: &[Lease]) -> io::Result<BTreeMap<&Path, (&Lease, Stamp)>> {
     for lease in distinct.into_values() {
         let current = stamp(lease.path())?;
         if *lease.stored.synced.lock() != Some(current) {
-            found.insert(lease.path(), (lease, current));
+            unsynced.insert(lease.path(), (lease, current));
         }
     }
-    Ok(found)
+    Ok(unsynced)
 }
 
 #[cfg(test)]

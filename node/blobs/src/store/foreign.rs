@@ -66,7 +66,7 @@ impl Store {
             if self.missing_bytes(owner, &[root]) == 0 {
                 continue;
             }
-            // The listing goes last, so that another attempt still finds the files.
+            // Remove the listing last, so that a retry can still find the files.
             let stored: Vec<BlobRef> = self
                 .peek_all(owner, &root)
                 .iter()

@@ -5,11 +5,11 @@
 //! limit. A download that this node's own user has asked for is limited only by the whole quota,
 //! because it becomes one of this node's blobs.
 //!
-//! A download counts only with what has arrived, so that naming a large blob evicts nothing. A
-//! result that waits for its requester counts towards no limit.
+//! A download is charged only for the bytes received so far, so merely claiming a large size evicts
+//! nothing. A result that is waiting for its requester is exempt from all limits.
 //!
-//! A *soft* quota refuses nothing, so only the disk limits an input. It bounds the blobs that
-//! nothing needs, which [`Index::surplus`] selects at intervals.
+//! A *soft* quota never rejects a blob, so inputs are limited only by the disk. It limits only
+//! unused blobs, which [`Index::surplus`] periodically selects for eviction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -148,8 +148,8 @@ impl<T> Index<T> {
         self.downloads.insert(key);
     }
 
-    /// Forgets the downloads that have lost their lease. Returns those that received nothing, which
-    /// no quota bounds.
+    /// Stops tracking downloads that are no longer leased. Returns those that received no data,
+    /// which the caller must remove because they use no quota and would otherwise accumulate.
     pub(super) fn end_abandoned_downloads(&mut self) -> Vec<Key> {
         let downloads = std::mem::take(&mut self.downloads);
         let (running, abandoned): (BTreeSet<Key>, BTreeSet<Key>) =
@@ -179,8 +179,8 @@ impl<T> Index<T> {
         }
     }
 
-    /// Until the given time, evicts an entry only as the last resort of a full quota, never for a
-    /// full disk alone.
+    /// Marks an entry as kept until `until_ms`. A kept entry is evicted only as a last resort when
+    /// the quota is full, and never just because the disk is full.
     pub(super) fn keep(&mut self, key: &Key, until_ms: u64) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.kept_until_ms = until_ms;
@@ -230,8 +230,9 @@ impl<T> Index<T> {
 
     /// Selects the unused entries that exceed a soft quota.
     ///
-    /// They always get a quarter of it, and each stays if it fits beside the newer ones. So one
-    /// large input does not displace all others. Other owners get three quarters of that room.
+    /// Unused entries may always occupy a quarter of the quota. Going from newest to oldest, each
+    /// one is kept if it still fits, so one large input does not displace all others. Other owners'
+    /// entries may use three quarters of that space.
     pub(super) fn surplus(&self, now_ms: u64) -> BTreeSet<Key> {
         let mut surplus = BTreeSet::new();
         let Some(quota) = self.soft_quota_bytes.filter(|quota| self.bytes > *quota) else {
@@ -317,7 +318,7 @@ impl<T> Index<T> {
         let mut result = Ok(());
         for ((excess, error), applies_to) in limits.into_iter().skip(first_limit) {
             let mut candidates = self.by_use.values().filter(|key| applies_to(key.0));
-            let mut kept = Vec::new();
+            let mut last_resort = Vec::new();
             while freed < excess
                 && let Some(key) = candidates.next()
             {
@@ -329,7 +330,7 @@ impl<T> Index<T> {
                     .filter(|entry| entry.protected_until_ms <= now_ms)
                 {
                     if entry.kept_until_ms > now_ms {
-                        kept.push(*key);
+                        last_resort.push(*key);
                     } else if victims.insert(*key) {
                         freed += entry.bytes;
                     }
@@ -337,7 +338,7 @@ impl<T> Index<T> {
             }
 
             // Entries that are meant to be kept go last, and only if the others were not enough.
-            for key in kept {
+            for key in last_resort {
                 let is_over_quota = error != BlobError::DiskFull || freed < overdraft_bytes;
                 if freed < excess && is_over_quota && victims.insert(key) {
                     freed += self.counted_bytes(&key);

@@ -66,8 +66,8 @@ impl Stored {
         }
     }
 
-    /// Hashes the content, and returns whether it is intact. An error says nothing about the
-    /// content.
+    /// Hashes the content, and returns whether it is intact. An error means that the check could
+    /// not be done, not that the content is damaged.
     pub(super) fn rehash(&self) -> io::Result<bool> {
         let mut hasher = blake3::Hasher::new();
         match File::open(&self.path).and_then(|file| hasher.update_reader(file).map(drop)) {
@@ -155,7 +155,7 @@ impl Lease {
         self.stored.partial.lock().upgrade()
     }
 
-    /// Returns the lock that a download of the blob, or of the files that it lists, holds.
+    /// Returns the lock that is held while downloading the blob or the files that it lists.
     ///
     /// It contains the last failure and its monotonic time in microseconds.
     pub(crate) fn download(&self) -> &tokio::sync::Mutex<Option<(u64, BlobError)>> {

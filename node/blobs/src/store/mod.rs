@@ -69,7 +69,7 @@ pub(crate) struct Capacity {
     pub(crate) disk_reserve_bytes: u64,
 }
 
-/// Whether the store has a blob, and must keep it.
+/// Whether a blob is stored, and if so, whether it may be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
     Absent,
@@ -133,7 +133,7 @@ impl Store {
             index.protect(&key, store.startup_ends_ms);
         }
 
-        store.report(&index);
+        store.update_usage_gauge(&index);
         drop(index);
         Ok(store)
     }
@@ -183,15 +183,16 @@ impl Store {
             .peek(owner, blob)
             .filter(|lease| lease.is_complete() && has_size(lease))?;
         let mut index = self.index.lock();
-        // Once it is collected, a large result must not fill the quota for the rest of the grace
-        // period.
+        // End the startup grace period. Otherwise a large result would keep filling the quota after
+        // its requester has collected it.
         if index.protected_until_ms(&(owner, *blob)) == Some(self.startup_ends_ms) {
             index.protect(&(owner, *blob), 0);
         }
         Some(lease.exempt(&index.exempt))
     }
 
-    /// Like [`Self::reserve`], for a result. Only the disk can refuse it.
+    /// Like [`Self::reserve`], for a result. Ignores the quota, so it fails only if the disk is
+    /// full.
     fn reserve_result(&self, owner: NodeId, blob: BlobRef) -> Result<Lease, BlobError> {
         let key = (owner, blob);
         let existing = self.peek(owner, &blob);
@@ -204,7 +205,7 @@ impl Store {
             Lease::new(index.insert(key, Stored::new(owner, blob, self.path(&key), false)))
         });
         index.count(&key, blob.size);
-        self.report(&index);
+        self.update_usage_gauge(&index);
         Ok(lease.exempt(&index.exempt))
     }
 
@@ -250,7 +251,7 @@ impl Store {
         let stored = existing
             .unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
         index.count(&key, blob.size);
-        self.report(&index);
+        self.update_usage_gauge(&index);
         drop((index, trash));
         Ok(Lease::new(stored))
     }
@@ -292,8 +293,8 @@ impl Store {
         Ok(Lease::new(stored))
     }
 
-    /// Fails if the disk cannot take what is missing of these blobs, even after an eviction. Evicts
-    /// nothing.
+    /// Checks that the missing parts of `blobs` would fit on the disk, counting space that eviction
+    /// could free. Evicts nothing.
     pub(crate) fn check_disk_for(&self, owner: NodeId, blobs: &[BlobRef]) -> Result<(), BlobError> {
         let spare_bytes = self
             .disk()?
@@ -330,7 +331,7 @@ impl Store {
         let bytes = quota_bytes(size).min(index.uncounted_bytes(&key));
         let trash = self.evict(&mut index, wanted_by, bytes, 0)?;
         index.count(&key, size);
-        self.report(&index);
+        self.update_usage_gauge(&index);
         drop((index, trash));
         Ok(())
     }
@@ -464,8 +465,8 @@ impl Store {
         Ok(victims)
     }
 
-    /// Like [`Index::victims`]. The files of idle shared directories were used last, so they are
-    /// the last resort.
+    /// Like [`Index::victims`], but if that does not free enough, releases the idle shared
+    /// directories and tries again. They come last because their files were used recently.
     fn victims(
         &self,
         index: &mut Index<Stored>,
@@ -494,7 +495,7 @@ impl Store {
     /// drops them after it has unlocked the index.
     fn unlink(&self, index: &mut Index<Stored>, key: &Key) -> Vec<TempFile> {
         index.remove(key);
-        self.report(index);
+        self.update_usage_gauge(index);
         let move_aside = |extension| {
             let path = self.path(key).with_extension(extension);
             let trash = self.temp_file();
@@ -532,7 +533,7 @@ impl Store {
             .join(format!("{owner}/{}-{}", blob.hash, blob.size))
     }
 
-    fn report(&self, index: &Index<Stored>) {
+    fn update_usage_gauge(&self, index: &Index<Stored>) {
         self.metrics
             .stored_bytes
             .set(i64::try_from(index.bytes()).unwrap_or(i64::MAX));
@@ -549,7 +550,7 @@ fn complete<'a>(entries: impl Iterator<Item = &'a Stored>, limit: usize) -> Vec<
 
 /// Returns the key and the size of each file in the owners' directories, oldest first.
 fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
-    let mut found = Vec::new();
+    let mut files = Vec::new();
     for folder in fs::read_dir(dir)? {
         let folder = folder?;
         let Ok(owner) = folder.file_name().to_string_lossy().parse::<NodeId>() else {
@@ -561,13 +562,13 @@ fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
                 let metadata = file.metadata()?;
                 // A partial file may have holes.
                 let written_bytes = metadata.blocks().saturating_mul(512);
-                found.push((metadata.modified()?, (owner, blob), written_bytes));
+                files.push((metadata.modified()?, (owner, blob), written_bytes));
             }
         }
     }
 
-    found.sort_unstable();
-    Ok(found
+    files.sort_unstable();
+    Ok(files
         .into_iter()
         .map(|(_, key, written_bytes)| (key, written_bytes))
         .collect())

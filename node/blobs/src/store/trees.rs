@@ -12,8 +12,8 @@ use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TREE_MAGIC, Tree, TreeError};
 use super::{Lease, LeasedTree, Store};
 use crate::error::BlobError;
 
-/// Keeps blobs from eviction until its last clone is dropped. They are not verified, so it gives no
-/// access to them.
+/// Protects blobs from eviction until the last clone is dropped. It gives no access to the blobs,
+/// because they have not been verified.
 #[derive(Clone, Debug)]
 pub struct Protection {
     leases: Arc<[Lease]>,
@@ -145,7 +145,7 @@ impl Store {
             return vec![root];
         }
         let files = self
-            .reported(self.files(&root))
+            .ok_or_log(self.files(&root))
             .flatten()
             .unwrap_or_default();
         std::iter::once(root)
@@ -214,7 +214,7 @@ impl Store {
                 continue;
             };
             budget_bytes = left_bytes;
-            if let Some(files) = self.reported(self.files(&root)).flatten() {
+            if let Some(files) = self.ok_or_log(self.files(&root)).flatten() {
                 all.extend(files);
             }
         }

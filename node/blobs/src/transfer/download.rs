@@ -66,7 +66,7 @@ impl Download<'_> {
                 .filter(|node| *node != store.me),
         );
 
-        let result = self.follow(&mut plan).await;
+        let result = self.execute_plan(&mut plan).await;
         for (node, reason) in plan.dropped() {
             tracing::debug!(blob = %blob.hash.short(), %node, reason, "dropped a holder");
             store.metrics.count_drop("holder");
@@ -74,7 +74,7 @@ impl Download<'_> {
         result
     }
 
-    async fn follow(self, plan: &mut Plan) -> Result<(), BlobError> {
+    async fn execute_plan(self, plan: &mut Plan) -> Result<(), BlobError> {
         let mut events: FuturesUnordered<BoxFuture<'_, Event>> = FuturesUnordered::new();
         let mut waiting = BTreeSet::new();
         if plan.start_locating() {
@@ -131,8 +131,8 @@ impl Download<'_> {
         Ok(())
     }
 
-    /// Asks the owner for other holders. Retries until the stall timeout, or the owner would send a
-    /// whole extra copy.
+    /// Asks the owner for other holders. Retries until the stall timeout, because without other
+    /// holders the owner would have to send a whole extra copy.
     async fn locate(self) -> Result<Vec<NodeId>, AskError> {
         let request = Locate {
             claim: self.claim.clone(),

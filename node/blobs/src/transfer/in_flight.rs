@@ -15,7 +15,7 @@ pub(super) const READS_MAX: usize = 64;
 /// Maximum size of one peer's responses that have been requested but not yet written. It is twice
 /// Linux's default limit for a TCP send buffer, so TCP reaches its own limit first.
 const PEER_BYTES_MAX: usize = 8 << 20;
-/// The same for all peers.
+/// Like [`PEER_BYTES_MAX`], but for all peers together.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 /// The part of a peer's responses that may use the main connection. A few tiny files then need no
 /// bulk connection.
@@ -54,7 +54,7 @@ impl InFlight {
         }
     }
 
-    /// Fits a grant to its read, and returns the lane for that read.
+    /// Shrinks a grant to the actual size of its read, and returns the lane to use for that read.
     pub(super) fn assign(
         &self,
         grant: &mut Grant,
@@ -64,7 +64,8 @@ impl InFlight {
     ) -> Lane {
         grant.bytes.shrink_to(read_bytes as usize);
 
-        // A single block often only probes a holder.
+        // Small whole blobs and single blocks, which are often just probes, may use the main
+        // connection.
         if read_bytes == blob_bytes || read_bytes <= BLOCK_BYTES {
             grant.main_bytes = self
                 .main_bytes

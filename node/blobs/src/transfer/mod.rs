@@ -133,8 +133,8 @@ impl Transfer {
             return Err(BlobError::Missing(blob.hash));
         }
 
-        let _place = self.downloads.of(owner).acquire(1).await;
-        // The box keeps the callers small while they wait for a place.
+        let _download_permit = self.downloads.of(owner).acquire(1).await;
+        // Boxing keeps this future small, which matters when many callers wait for a permit.
         Box::pin(self.download_once(
             Claim {
                 ticket: ticket.clone(),
@@ -148,8 +148,8 @@ impl Transfer {
         .await
     }
 
-    /// Only one caller downloads a blob at a time. The others wait and share its result, or take
-    /// over if it is cancelled.
+    /// Downloads a blob, deduplicating concurrent calls. Other callers wait and share the result,
+    /// or take over if the first one is cancelled.
     async fn download_once(
         &self,
         claim: Claim,
@@ -159,7 +159,7 @@ impl Transfer {
     ) -> Result<Lease, BlobError> {
         let owner = claim.ticket.owner;
         let blob = claim.blob;
-        // This reads and writes no content, so it takes less time than a hop to another thread.
+        // This does no content I/O, so running it inline is faster than using the blocking pool.
         let lease = self.store.admit_download(owner, blob, wanted_by)?;
 
         let mut last_failure = lease.download().lock().await;
@@ -281,7 +281,8 @@ impl Transfer {
         let mut leases = vec![root];
         let mut missing = Vec::new();
 
-        // Each fetch looks for its file too, but many such checks would hold up the async thread.
+        // `fetch` also checks for a local copy, but doing that for many files would block the async
+        // thread.
         if files.len() > READS_MAX {
             let checked = on_pool(move || {
                 for file in files {
@@ -371,7 +372,7 @@ impl Transfer {
         &self,
         work: impl FnOnce(&Store) -> Result<T, BlobError> + Send + 'static,
     ) -> Result<T, BlobError> {
-        let _turn = self.writers.acquire().await;
+        let _writer_permit = self.writers.acquire().await;
         let store = Arc::clone(&self.store);
         on_pool(move || work(&store)).await
     }

@@ -283,8 +283,8 @@ impl Plan {
         self.stall_ms / 5
     }
 
-    /// The usual wait behind other requests does not count. On a full link, hedging would only add
-    /// duplicates, which make further requests late.
+    /// Returns whether a holder's oldest request is overdue. Normal queueing time is excluded: on a
+    /// saturated link, hedging would only add duplicates that delay further requests.
     fn is_late(&self, now_ms: u64, holder: &Holder) -> bool {
         let Some((_, sent_ms)) = holder.requests.first() else {
             return false;
@@ -293,7 +293,7 @@ impl Plan {
         now_ms >= due_ms + self.late_ms()
     }
 
-    /// Returns the first missing range that is not about to arrive.
+    /// Returns the first missing range that is not covered by an on-time request.
     fn needed(&self, now_ms: u64) -> Option<Range<u64>> {
         let mut needed = self.missing.clone();
         for holder in self.holders.values().filter(|it| !self.is_late(now_ms, it)) {
@@ -307,7 +307,7 @@ impl Plan {
             .map(|[start, end]| *start..*end)
     }
 
-    /// Returns the start of `needed`, as far as a holder should be asked for it now.
+    /// Returns the prefix of `needed` to request from `node` now, if any.
     fn offer(&self, now_ms: u64, node: NodeId, needed: &Range<u64>) -> Option<Range<u64>> {
         let holder = self.holders.get(&node)?;
         let is_full = holder.backlog_bytes() >= holder.backlog_bytes_max();
@@ -333,8 +333,8 @@ impl Plan {
         Some(needed.start..needed.end.min(needed.start + BLOCK_BYTES))
     }
 
-    /// The origin is spared while another holder responds and the download keeps up with half the
-    /// origin's speed.
+    /// Returns whether to avoid requests to the origin. That is the case while another holder is
+    /// responding and the download runs at no less than half the origin's speed.
     fn is_origin_spared(&self, now_ms: u64) -> bool {
         // A holder gets a moment to reconnect. On a fast network, the origin would otherwise send a
         // whole copy meanwhile.

@@ -10,15 +10,15 @@ use mesh30k_consensus::finality::chain::MAX_AHEAD_MS;
 use mesh30k_ledger::execute::REWIND_MIN_MS;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
-/// Least time for which a follower refuses entries while no block becomes final. It covers several
-/// elections.
+/// Minimum time for which a follower keeps refusing wrongly timed entries while no block becomes
+/// final. Long enough for several elections.
 const REFUSAL_MIN_MS: u64 = 15_000;
-/// Refused timestamps that differ by at most this much came from the same clock error. It covers a
-/// full pipeline of idle blocks.
+/// Two refused timestamps that differ by at most this much count as the same clock error. Long
+/// enough for a full pipeline of idle blocks.
 const SAME_ERROR_MS: u64 = 60_000;
 
-/// Time for which a complaint shows that its sender's clock agrees with this validator's. It covers
-/// two suspensions.
+/// How long a complaint remains evidence that its sender's clock agrees with this validator's. Long
+/// enough for two leaders to be suspended.
 const WITNESS_MS: u64 = 60_000;
 
 /// Maximum time by which a leader's block timestamp may be ahead of this validator's clock, in ms.
@@ -53,7 +53,8 @@ pub struct WrongBlockTime {
     pub(crate) time: TimeMs,
 }
 
-/// Returns the timestamp of a new block. `increasing` is the one that would follow its parent's.
+/// Returns the timestamp of a new block: normally `increasing`, which is later than the parent's.
+/// If that is more than [`REWIND_MIN_MS`] in the future, returns `now` to rewind block time.
 pub(crate) fn proposed_time(now: TimeMs, increasing: TimeMs) -> TimeMs {
     if increasing.since_ms(now) > REWIND_MIN_MS {
         now
@@ -62,11 +63,12 @@ pub(crate) fn proposed_time(now: TimeMs, increasing: TimeMs) -> TimeMs {
     }
 }
 
-/// The validators whose clocks agree with this one's that block time is ahead.
+/// The validators whose clocks confirm that block time is in the future.
 ///
-/// Followers refuse a false step back, and a refused block in the leader's log can halt a chain
-/// that has lost another validator. A leader therefore goes back only if a quorum's clocks agree.
-/// It learns their times from the complaints that blocks from the future cause.
+/// A leader rewinds block time only if a quorum's clocks agree with its own. Followers refuse an
+/// unjustified rewind, and a refused block in the leader's log can halt a chain that has lost
+/// another validator. The leader learns the followers' clocks from their complaints about future
+/// timestamps.
 #[derive(Debug, Default)]
 pub(crate) struct RewindWitnesses(BTreeMap<NodeId, TimeMs>);
 
@@ -90,8 +92,8 @@ impl RewindWitnesses {
     }
 }
 
-/// Returns whether a block goes back from the time `before`, but comes no closer to the local
-/// clock.
+/// Returns whether a block rewinds block time from `before` to `time` without bringing it closer to
+/// the local clock.
 fn is_false_rewind(now: TimeMs, before: TimeMs, time: TimeMs) -> bool {
     time < before && now.since_ms(time) > before.since_ms(now)
 }
@@ -102,12 +104,12 @@ pub(crate) fn misdated_ms(now: TimeMs, parent: TimeMs, time: TimeMs) -> u64 {
     if is_false_rewind(now, parent, time) {
         return parent.since_ms(time);
     }
-    // A leader must follow a parent that is slightly ahead. If it is far ahead, complaints tell the
-    // leader to go back.
-    let forced = parent
+    // An honest leader must use a later time than its parent, even if the parent is slightly ahead.
+    // If the parent is far ahead, the leader should rewind, so the allowance is capped.
+    let earliest_allowed = parent
         .plus_ms(1)
         .min(now.plus_ms(REWIND_MIN_MS + MAX_ORDER_AHEAD_MS));
-    time.since_ms(now.plus_ms(MAX_AHEAD_MS).max(forced))
+    time.since_ms(now.plus_ms(MAX_AHEAD_MS).max(earliest_allowed))
 }
 
 /// A follower's check of the timestamps in Raft entries.
@@ -157,7 +159,8 @@ impl TimeGate {
         // A follower that has caught up from certificates still needs these entries, which it
         // applies as no-ops.
         let is_decided = height <= self.final_height;
-        // The clocks that certified the last block have kept running.
+        // Real time has passed since the last final block, so raise the limit by the time spent
+        // refusing.
         let is_ahead = time > latest_block_time(now, self.final_time.plus_ms(refusing_ms));
         if is_decided || !(is_ahead || is_false_rewind(now, self.final_time, time)) {
             return true;

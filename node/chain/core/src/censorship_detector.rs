@@ -36,10 +36,11 @@ const BACKOFF_RESET_MS: u64 = 300_000;
 /// clock. Equals the limit for future timestamps.
 const BLOCK_AGE_MAX_MS: u64 = crate::block_time::MAX_ORDER_AHEAD_MS;
 /// This validator is catching up if the age of stale blocks falls by this many ms. Block time then
-/// gains on the clock, which a backdating leader cannot keep up.
+/// advances faster than the clock, which a backdating leader cannot sustain.
 const CATCH_UP_MS: u64 = 500;
-/// Number of consecutive checks in which a majority must have left the leader. They span two
-/// election timeouts, so the complaints and pre-votes from before a partition healed have expired.
+/// Number of consecutive checks in which a majority must accuse the leader or have no leader. The
+/// checks span two election timeouts, so that complaints and pre-votes from a healed partition have
+/// expired.
 const DESERTED_CHECKS: u64 = 2 * Timing::DEFAULT.election_timeout_ms / CHECK_INTERVAL_MS + 1;
 /// Maximum number of transactions tracked at once.
 pub(crate) const WATCHED_MAX: usize = 256;
@@ -56,9 +57,9 @@ pub(crate) struct LeaderView {
     /// Whether another validator leads and could propose a block now, as far as this validator
     /// knows.
     pub(crate) is_free: bool,
-    /// The height of the lowest non-final block, if it lacks the vote of the leader or of followers
-    /// that the leader starves. A leader could otherwise fill the pipeline, by replicating its
-    /// blocks to too few followers.
+    /// The height of the lowest non-final block, if it lacks the leader's vote, or the votes of
+    /// followers to which the leader does not replicate it. Without this check, a leader could fill
+    /// the pipeline by replicating its blocks to too few followers.
     pub(crate) withheld: Option<Height>,
 }
 
@@ -70,8 +71,8 @@ pub(crate) struct BlockConduct {
     pub(crate) had_room: bool,
     /// Time from the block's timestamp to its arrival.
     pub(crate) age_ms: u64,
-    /// How much longer than for its parent the votes must wait for the block's timestamp. A block
-    /// that moves the time back without reason counts with the length of that step.
+    /// How much longer the votes must wait for this block's timestamp than for its parent's. For an
+    /// unjustified rewind, the size of the step back.
     pub(crate) vote_delay_ms: u64,
 }
 
@@ -81,8 +82,9 @@ struct Tenure {
     leader: Option<NodeId>,
     waited_ms: BTreeMap<TxId, u64>,
     since_block_ms: u64,
-    /// Time since the leader was last heard, up to one election timeout. It counts once the leader
-    /// is heard again, so a crash costs nothing, and rare heartbeats gain nothing.
+    /// Time since the leader's last message, up to one election timeout. It counts as delay only
+    /// once the next message arrives. A crashed leader is thus not blamed, and a leader cannot hide
+    /// delay by sending few heartbeats.
     silent_ms: u64,
     /// The block that waits for the leader's vote, and for how long it has waited.
     withheld: Option<(Height, u64)>,
@@ -114,8 +116,7 @@ impl Tenure {
     }
 }
 
-/// The delay that a validator has caused with postdated blocks, or had caused when its earlier
-/// tenures ended.
+/// Delay that stays charged to a validator: from its postdated blocks and from its earlier tenures.
 #[derive(Clone, Copy, Debug)]
 struct Debt {
     delay_ms: u64,
@@ -135,7 +136,7 @@ pub(crate) struct CensorshipDetector {
     heard: u64,
     height: Height,
     saw_room: bool,
-    saw_none: bool,
+    saw_no_room: bool,
     is_catching_up: bool,
     tenure: Tenure,
     debts: BTreeMap<NodeId, Debt>,
@@ -166,7 +167,7 @@ impl CensorshipDetector {
         // this validator is still applying older log entries.
         let is_by_leader = Some(block.proposer) == self.tenure.leader;
         self.saw_room |= is_by_leader && block.had_room;
-        self.saw_none |= !(is_by_leader && block.had_room);
+        self.saw_no_room |= !(is_by_leader && block.had_room);
 
         if is_by_leader {
             let is_stale = block.age_ms > BLOCK_AGE_MAX_MS;
@@ -191,7 +192,7 @@ impl CensorshipDetector {
         self.saw_room
     }
 
-    /// Records that a validator was suspended. This settles its delays and doubles the censorship
+    /// Records that a validator was suspended. This clears its debt and doubles the censorship
     /// timeout.
     pub(crate) fn on_suspension(&mut self, node: NodeId) {
         self.debts.remove(&node);
@@ -205,15 +206,15 @@ impl CensorshipDetector {
     /// Runs a censorship check. Returns the leader and its offence if it has exceeded the
     /// censorship timeout.
     ///
-    /// `fit` lists the transactions that this validator would include in a block. They must have
-    /// been forwarded to the leader.
+    /// `includable` lists the transactions that this validator would include in a block. They must
+    /// have been forwarded to the leader.
     pub(crate) fn check(
         &mut self,
         now: TimeMs,
         view: LeaderView,
-        fit: impl IntoIterator<Item = TxId>,
+        includable: impl IntoIterator<Item = TxId>,
     ) -> Option<(NodeId, OffenceKind)> {
-        let passed_ms = self.pass(now);
+        let passed_ms = self.advance_clock(now);
         let is_same_leader = view.leader == self.tenure.leader;
         if view.leader.is_some() && !is_same_leader {
             self.begin_tenure(view.leader);
@@ -223,9 +224,9 @@ impl CensorshipDetector {
 
         // If the leader produced no block, assume that it had capacity. It should have produced a
         // block for the pending transactions.
-        let had_room = self.saw_room || !self.saw_none;
+        let had_room = self.saw_room || !self.saw_no_room;
         self.saw_room = false;
-        self.saw_none = false;
+        self.saw_no_room = false;
 
         // Count only the time for which this validator was up to date and heard from the leader.
         let is_current = !std::mem::take(&mut self.is_catching_up) && passed_ms < LATE_MS;
@@ -248,9 +249,9 @@ impl CensorshipDetector {
             _ => view.withheld.map(|height| (height, 0)),
         };
 
-        let before = std::mem::take(&mut tenure.waited_ms);
-        for id in fit.into_iter().take(WATCHED_MAX) {
-            let waited_ms = before
+        let previous_waits = std::mem::take(&mut tenure.waited_ms);
+        for id in includable.into_iter().take(WATCHED_MAX) {
+            let waited_ms = previous_waits
                 .get(&id)
                 .map_or(0, |waited_ms| waited_ms + counted_ms);
             tenure.waited_ms.insert(id, waited_ms);
@@ -266,8 +267,8 @@ impl CensorshipDetector {
     }
 
     /// Records whether, at this check, a majority accuses the leader or has no leader. Returns
-    /// whether that has lasted.
-    pub(crate) const fn stays_deserted(&mut self, is_deserted: bool) -> bool {
+    /// whether that has been true for [`DESERTED_CHECKS`] consecutive checks.
+    pub(crate) const fn record_desertion(&mut self, is_deserted: bool) -> bool {
         self.tenure.deserted_checks = if is_deserted {
             self.tenure.deserted_checks + 1
         } else {
@@ -278,7 +279,8 @@ impl CensorshipDetector {
 
     fn accusation(&self) -> Option<(NodeId, OffenceKind)> {
         let leader = self.tenure.leader?;
-        // Slow replication makes blocks stale too, so they do not show a wrong timestamp.
+        // Report stale blocks as a stall, and not as a wrong timestamp, because slow replication
+        // causes them too.
         if self.tenure.lags {
             return Some((leader, OffenceKind::Stalled));
         }
@@ -299,7 +301,7 @@ impl CensorshipDetector {
 
     /// Advances the internal clock. Returns the time since the previous check, capped at two check
     /// intervals.
-    fn pass(&mut self, now: TimeMs) -> u64 {
+    fn advance_clock(&mut self, now: TimeMs) -> u64 {
         let since = self.checked_at.replace(now).unwrap_or(now);
         let passed_ms = now.since_ms(since).min(2 * CHECK_INTERVAL_MS);
         self.passed_ms += passed_ms;
@@ -311,8 +313,8 @@ impl CensorshipDetector {
         passed_ms
     }
 
-    /// Starts a tenure. The previous leader keeps its delay, or it could yield just before the
-    /// timeout, every time.
+    /// Starts a tenure. The previous leader's delay becomes a debt. Otherwise it could avoid every
+    /// complaint by stepping down just before the timeout.
     fn begin_tenure(&mut self, leader: Option<NodeId>) {
         let ended = std::mem::replace(
             &mut self.tenure,

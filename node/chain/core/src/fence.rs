@@ -4,7 +4,7 @@
 //! chain as an observer until it can sign in a way that cannot conflict with any earlier vote: with
 //! a new key, or in a new round.
 //!
-//! An intact sign-log does not end the fence. It keeps its owner from voting for two blocks, but a
+//! An intact sign-log does not end the fence. It prevents votes for two conflicting blocks, but a
 //! lost database also held the Raft vote, the Raft log and the stances of the agreement. Without
 //! them, the node could elect a second leader in a term, or one that lacks ordered blocks. The
 //! sign-log does allow a [recovery statement](crate::check_statement), which leads to a new round.
@@ -30,15 +30,15 @@ pub enum Fence {
     Votes,
     /// Perhaps also final blocks, which other nodes may have.
     Blocks,
-    /// Perhaps also the other nodes themselves, as with an old backup. Being alone on its ledger
-    /// then proves nothing.
+    /// Perhaps also the records of other members, as after restoring an old backup. A ledger that
+    /// lists only this node then does not prove that no other node exists.
     Members,
 }
 
 /// The way in which a fenced node may sign again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceExit {
-    /// The chain advances without this node, so the validators can seat it with a new key.
+    /// The chain advances without this node, so the validators can add it again with a new key.
     NewKey,
     /// This node is the only validator, and nobody has a block after `height`.
     NewRound { height: Height },
@@ -51,8 +51,8 @@ pub struct FenceSurvey {
     pub height: Height,
     /// Whether this node is the only validator at that block.
     pub is_only_validator: bool,
-    /// The highest answer of a node that the ledger lists. A block that this node lacks counts only
-    /// with proof.
+    /// The highest block height that a node listed in the ledger has reported. A height above this
+    /// node's counts only with a proof.
     pub member_height: Option<Height>,
     /// The highest proven block of any other peer, which may have joined after `height`.
     pub guest_height: Option<Height>,
@@ -66,7 +66,7 @@ pub struct FenceSurvey {
 pub struct FenceWatch {
     fence: Fence,
     listens_until: TimeMs,
-    /// The first height at which no member was ahead.
+    /// This node's height when it first had caught up with all members.
     caught_up_at: Option<Height>,
     /// The highest block that any peer has proven. It still exists after that peer has
     /// disconnected.

@@ -26,7 +26,7 @@ use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction};
 use mesh30k_ledger::types::{AccountId, Scope, TimeMs, TxId, Uftns};
 use tracing::{Span, debug};
 
-use account_queue::{AccountQueue, Priority, Waiting};
+use account_queue::{AccountQueue, PoolEntry, Priority};
 pub use refusal::MempoolError;
 
 /// Maximum number of pending transactions.
@@ -54,19 +54,19 @@ const RESENT_PER_ACCOUNT_MAX: usize = 8;
 pub const VALIDITY_MAX_MS: u64 = 86_400_000;
 
 /// An account's position in the round-robin queue. Accounts with urgent transactions come first.
-type Turn = (Reverse<Urgency>, u64);
+type QueuePosition = (Reverse<Urgency>, u64);
 
 /// Totals for one fee payer's pending transactions.
 #[derive(Clone, Copy, Debug, Default)]
-struct Payer {
+struct PayerTotals {
     waiting: usize,
     urgent: usize,
     bytes: usize,
     fees: Uftns,
 }
 
-impl Payer {
-    fn add(&mut self, waiting: &Waiting) {
+impl PayerTotals {
+    fn add(&mut self, waiting: &PoolEntry) {
         self.waiting = self.waiting.saturating_add(1);
         self.urgent = self
             .urgent
@@ -76,23 +76,23 @@ impl Payer {
     }
 
     /// Subtracts a transaction from its payer's totals, and forgets a payer that has no others.
-    fn release(payers: &mut BTreeMap<AccountId, Self>, gone: &Waiting) {
-        let Some(paid) = payers.get_mut(&gone.payer) else {
+    fn release(payers: &mut BTreeMap<AccountId, Self>, removed: &PoolEntry) {
+        let Some(totals) = payers.get_mut(&removed.payer) else {
             return;
         };
-        paid.waiting = paid.waiting.saturating_sub(1);
-        paid.urgent = paid
+        totals.waiting = totals.waiting.saturating_sub(1);
+        totals.urgent = totals
             .urgent
-            .saturating_sub(usize::from(gone.urgency > Urgency::None));
-        paid.bytes = paid.bytes.saturating_sub(gone.bytes);
-        paid.fees = Uftns(paid.fees.0.saturating_sub(gone.fee.0));
-        if paid.waiting == 0 {
-            payers.remove(&gone.payer);
+            .saturating_sub(usize::from(removed.urgency > Urgency::None));
+        totals.bytes = totals.bytes.saturating_sub(removed.bytes);
+        totals.fees = Uftns(totals.fees.0.saturating_sub(removed.fee.0));
+        if totals.waiting == 0 {
+            payers.remove(&removed.payer);
         }
     }
 }
 
-/// What the pool knows about why a transaction waits.
+/// Diagnostic details of a pending transaction, which explain why it is not in a block yet.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingTransaction {
     pub id: TxId,
@@ -111,20 +111,20 @@ pub struct PendingTransaction {
 pub struct Mempool {
     accounts: BTreeMap<AccountId, AccountQueue>,
     /// Round-robin queue of accounts, so that no account can crowd others out of a block.
-    turns: BTreeMap<Turn, AccountId>,
+    turns: BTreeMap<QueuePosition, AccountId>,
     next_ticket: u64,
     /// Eviction index. Accounts are sorted by the priority of their last transaction, lowest first.
     by_priority: BTreeSet<(Priority, AccountId)>,
-    payers: BTreeMap<AccountId, Payer>,
+    payers: BTreeMap<AccountId, PayerTotals>,
     /// Like `payers`, but only for the transactions that had their account's next nonce on arrival.
-    next_nonce_payers: BTreeMap<AccountId, Payer>,
+    next_nonce_payers: BTreeMap<AccountId, PayerTotals>,
     /// Number of pending transactions per urgency.
     urgencies: BTreeMap<Urgency, usize>,
     ids: BTreeSet<TxId>,
     bytes: usize,
     expiries: BTreeSet<(TimeMs, AccountId, u64)>,
     /// Queue position at which the next rebroadcast continues.
-    resent_to: Option<Turn>,
+    resent_to: Option<QueuePosition>,
     evicted: u64,
 }
 
@@ -148,9 +148,10 @@ impl Mempool {
             self.make_room_for_command(&account, nonce);
         }
 
-        // A repeated transaction is no error, but a different one cannot replace it.
-        let own = self.accounts.get(&account);
-        if let Some(waiting) = own.and_then(|own| own.waiting().get(&nonce)) {
+        // Resubmitting a transaction is not an error, but a different transaction cannot replace
+        // it.
+        let queue = self.accounts.get(&account);
+        if let Some(waiting) = queue.and_then(|queue| queue.waiting().get(&nonce)) {
             return if waiting.id == id {
                 Ok(false)
             } else {
@@ -174,19 +175,19 @@ impl Mempool {
 
         // Divide the payer's balance among all its pending transactions, so that it cannot bid the
         // same funds twice.
-        let wanted = self
+        let pending_count = self
             .payers
             .get(&payer)
             .map_or(0, |payer| payer.waiting as u64)
             .saturating_add(1);
-        let most = signed
+        let affordable_fee = signed
             .tx
             .fee_limit
             .0
-            .min(balance.0.checked_div(wanted).unwrap_or(0));
-        let bid_uftns = most.checked_div(signed.tx.weight()).unwrap_or(0);
-        let priority = match own {
-            Some(own) => own.priority(nonce, urgency, bid_uftns),
+            .min(balance.0.checked_div(pending_count).unwrap_or(0));
+        let bid_uftns = affordable_fee.checked_div(signed.tx.weight()).unwrap_or(0);
+        let priority = match queue {
+            Some(queue) => queue.priority(nonce, urgency, bid_uftns),
             None => AccountQueue::new(&account, next_nonce).priority(nonce, urgency, bid_uftns),
         };
         self.make_room(&account, priority, bytes)?;
@@ -199,11 +200,11 @@ impl Mempool {
         self.bytes = self.bytes.saturating_add(bytes);
         self.expiries
             .insert((signed.tx.valid_until, account, nonce));
-        let alike = self.urgencies.entry(urgency).or_default();
-        *alike = alike.saturating_add(1);
+        let count = self.urgencies.entry(urgency).or_default();
+        *count = count.saturating_add(1);
 
         let was_next = nonce == next_nonce;
-        let waiting = Waiting {
+        let waiting = PoolEntry {
             id,
             signed,
             since: now,
@@ -222,17 +223,18 @@ impl Mempool {
                 .add(&waiting);
         }
 
-        // Dropping the transactions whose nonces the ledger has passed also updates the indexes.
-        self.change(&account, |own| {
-            let passed = own.advance(next_nonce);
-            own.insert(nonce, waiting);
-            passed.into_values().collect()
+        // Insert through `update_queue`, which also removes the transactions with consumed nonces
+        // from the indexes.
+        self.update_queue(&account, |queue| {
+            let consumed = queue.advance(next_nonce);
+            queue.insert(nonce, waiting);
+            consumed.into_values().collect()
         });
         Ok(true)
     }
 
-    /// Evicts the command with this nonce, and the oldest if there are too many. Former operators
-    /// may have left commands that no block accepts.
+    /// Evicts the freeze or thaw with this nonce, and the oldest one if there are too many. Former
+    /// operators may have left commands that no block accepts.
     fn make_room_for_command(&mut self, account: &AccountId, nonce: u64) {
         self.remove(account, nonce);
         if self.commands().count() >= POOL_COMMANDS_MAX
@@ -245,18 +247,19 @@ impl Mempool {
     }
 
     /// Iterates over the pending freezes and thaws.
-    fn commands(&self) -> impl Iterator<Item = &Waiting> {
+    fn commands(&self) -> impl Iterator<Item = &PoolEntry> {
         // The scopes' account ids are adjacent, and the global one is the lowest.
         self.accounts
             .range(AccountId::of_scope(Scope::Global)..)
             .take_while(|(account, _)| account.scope().is_some())
-            .flat_map(|(_, own)| own.waiting().values())
+            .flat_map(|(_, queue)| queue.waiting().values())
     }
 
-    /// Returns the commands that no block has outranked, sorted by nonce. A block takes the first
-    /// valid one, so the leader and its followers must agree on the order.
-    fn open_commands(&self, next_nonce: &mut impl FnMut(&AccountId) -> u64) -> Vec<&Waiting> {
-        let mut open: Vec<&Waiting> = self
+    /// Returns the freezes and thaws whose nonce is not below their scope's next nonce, sorted by
+    /// nonce. A block includes the first valid one, so the leader and its followers must agree on
+    /// the order.
+    fn open_commands(&self, next_nonce: &mut impl FnMut(&AccountId) -> u64) -> Vec<&PoolEntry> {
+        let mut open: Vec<&PoolEntry> = self
             .commands()
             .filter(|waiting| waiting.signed.tx.nonce >= next_nonce(&waiting.signed.tx.account))
             .collect();
@@ -271,7 +274,7 @@ impl Mempool {
         let kind_has_place = self
             .urgencies
             .get(urgency)
-            .is_none_or(|alike| *alike < POOL_URGENT_MAX);
+            .is_none_or(|count| *count < POOL_URGENT_MAX);
         let payer_has_place = self
             .payers
             .get(payer)
@@ -315,25 +318,25 @@ impl Mempool {
             });
         }
 
-        // Followers accuse a leader that leaves out an account's next transaction. Transactions
-        // that cannot be included yet must therefore not use up its share or its funds. A payer
-        // holds at most twice its limits this way.
+        // Followers accuse a leader that leaves out an account's next transaction, so the leader
+        // must be able to admit it. Such transactions are therefore counted separately from those
+        // with later nonces. As a result, a payer can use up to twice its limits.
         let payers = if signed.tx.nonce == next {
             &self.next_nonce_payers
         } else {
             &self.payers
         };
-        let Payer {
+        let PayerTotals {
             waiting,
-            bytes: kept,
+            bytes: pending_bytes,
             fees,
             ..
         } = payers.get(&payer).copied().unwrap_or_default();
         let is_urgent = urgency > Urgency::None;
-        let places = POOL_TRANSACTIONS_MAX
+        let count_share = POOL_TRANSACTIONS_MAX
             .saturating_sub(self.ids.len())
             .div_ceil(PAYER_SHARE_DIVISOR);
-        let room = POOL_BYTES_MAX
+        let bytes_share = POOL_BYTES_MAX
             .saturating_sub(self.bytes)
             .div_ceil(PAYER_SHARE_DIVISOR);
         let is_full = if is_urgent {
@@ -341,8 +344,8 @@ impl Mempool {
         } else {
             // This check always allows a payer's first transaction. If the pool is full,
             // `make_room` then decides by priority.
-            waiting >= account_max.min(places.max(1))
-                || kept.saturating_add(bytes) > room.max(MAX_TRANSACTION_BYTES)
+            waiting >= account_max.min(count_share.max(1))
+                || pending_bytes.saturating_add(bytes) > bytes_share.max(MAX_TRANSACTION_BYTES)
         };
         if is_full {
             return Err(MempoolError::AccountFull { waiting });
@@ -374,8 +377,8 @@ impl Mempool {
         let mut count = self.ids.len();
         let mut total = self.bytes.saturating_add(bytes);
 
-        // Choose all victims first, so that nothing is evicted in vain. Each account loses its
-        // highest nonces first, which leaves no gap.
+        // Choose all victims first, so that nothing is evicted if the new transaction still does
+        // not fit. Evict each account's highest nonces first, to avoid a nonce gap.
         let mut evicted = Vec::new();
         for (least, other) in &self.by_priority {
             if !is_full(count, total) || *least >= priority {
@@ -384,12 +387,12 @@ impl Mempool {
             if other == account {
                 continue;
             }
-            let Some(own) = self.accounts.get(other) else {
+            let Some(queue) = self.accounts.get(other) else {
                 continue;
             };
-            for (nonce, last) in own.waiting().iter().rev() {
+            for (nonce, last) in queue.waiting().iter().rev() {
                 if !is_full(count, total)
-                    || own.priority(*nonce, last.urgency, last.bid_uftns) >= priority
+                    || queue.priority(*nonce, last.urgency, last.bid_uftns) >= priority
                 {
                     break;
                 }
@@ -419,20 +422,20 @@ impl Mempool {
 
     /// Queues an account, unless it is already queued with at least this urgency.
     fn advance_turn(&mut self, account: AccountId, urgency: Urgency) {
-        let turn = self.accounts.get(&account).and_then(|own| own.turn);
-        if turn.is_none_or(|(Reverse(now), _)| now < urgency) {
+        let turn = self.accounts.get(&account).and_then(|queue| queue.turn);
+        if turn.is_none_or(|(Reverse(queued_urgency), _)| queued_urgency < urgency) {
             self.give_turn(account, urgency);
         }
     }
 
     /// Moves an account to the back of the queue for this urgency.
     fn give_turn(&mut self, account: AccountId, urgency: Urgency) {
-        let Some(own) = self.accounts.get_mut(&account) else {
+        let Some(queue) = self.accounts.get_mut(&account) else {
             return;
         };
         let turn = (Reverse(urgency), self.next_ticket);
         self.next_ticket = self.next_ticket.saturating_add(1);
-        if let Some(before) = own.turn.replace(turn) {
+        if let Some(before) = queue.turn.replace(turn) {
             self.turns.remove(&before);
         }
         self.turns.insert(turn, account);
@@ -448,7 +451,7 @@ impl Mempool {
         limit: usize,
         mut next_nonce: impl FnMut(&AccountId) -> u64,
     ) -> Vec<SignedTransaction> {
-        let is_old = |waiting: &&Waiting| waiting.since <= since;
+        let is_old = |waiting: &&PoolEntry| waiting.since <= since;
         let commands = self.open_commands(&mut next_nonce);
         let accounts = self
             .turns
@@ -458,8 +461,8 @@ impl Mempool {
 
         // Read the state only for accounts that have an old transaction.
         let old =
-            accounts.filter(|(_, own)| own.waiting().values().next().filter(is_old).is_some());
-        let next = old.filter_map(|(account, own)| own.waiting().get(&next_nonce(account)));
+            accounts.filter(|(_, queue)| queue.waiting().values().next().filter(is_old).is_some());
+        let next = old.filter_map(|(account, queue)| queue.waiting().get(&next_nonce(account)));
 
         commands
             .into_iter()
@@ -471,19 +474,22 @@ impl Mempool {
 
     /// Removes a transaction that can never be included.
     pub fn remove(&mut self, account: &AccountId, nonce: u64) {
-        self.change(account, |own| own.remove(nonce).into_iter().collect());
+        self.update_queue(account, |queue| queue.remove(nonce).into_iter().collect());
     }
 
-    /// Removes the pending transaction with the account and nonce of `signed`, if a global freeze
-    /// stops that one and not `signed`.
+    /// Removes the pending transaction with the same account and nonce as `signed`, if a global
+    /// freeze blocks the pending one and exempts `signed`.
     ///
-    /// During a freeze, a leader must do this for what another validator forwards. Otherwise the
-    /// sender could give it the frozen transaction and the followers the exempt one, and they would
-    /// accuse it of censorship.
+    /// During a freeze, a leader must call this for each transaction that another validator
+    /// forwards. Otherwise a sender could give the frozen transaction to the leader and the exempt
+    /// one to the followers, which would then accuse the leader of censorship.
     pub fn remove_frozen_conflict(&mut self, signed: &SignedTransaction) {
         let account = &signed.tx.account;
         let nonce = signed.tx.nonce;
-        let pending = self.accounts.get(account).and_then(|own| own.get(nonce));
+        let pending = self
+            .accounts
+            .get(account)
+            .and_then(|queue| queue.get(nonce));
         if signed.tx.op.passes_global_freeze()
             && pending.is_some_and(|other| !other.tx.op.passes_global_freeze())
         {
@@ -497,8 +503,8 @@ impl Mempool {
     /// Removes an account's transactions below `next_nonce`. Final blocks have consumed those
     /// nonces.
     pub fn advance(&mut self, account: &AccountId, next_nonce: u64) {
-        self.change(account, |own| {
-            own.advance(next_nonce).into_values().collect()
+        self.update_queue(account, |queue| {
+            queue.advance(next_nonce).into_values().collect()
         });
     }
 
@@ -554,7 +560,7 @@ impl Mempool {
     pub fn holds_nonce(&self, account: &AccountId, nonce: u64) -> bool {
         self.accounts
             .get(account)
-            .is_some_and(|own| own.waiting().contains_key(&nonce))
+            .is_some_and(|queue| queue.waiting().contains_key(&nonce))
     }
 
     /// Returns the number of pending proposals from `account`.
@@ -563,7 +569,7 @@ impl Mempool {
             .accounts
             .get(account)
             .into_iter()
-            .flat_map(|own| own.waiting().values());
+            .flat_map(|queue| queue.waiting().values());
         pending
             .filter(|waiting| matches!(waiting.signed.tx.op, Operation::Propose(_)))
             .count()
@@ -576,10 +582,11 @@ impl Mempool {
 
     /// Returns whether the next transaction of some account arrived at or before `since`.
     pub fn has_older(&self, since: TimeMs) -> bool {
-        self.accounts.values().any(|own| {
-            own.waiting()
+        self.accounts.values().any(|queue| {
+            queue
+                .waiting()
                 .first_key_value()
-                .is_some_and(|(nonce, first)| own.is_gapless(*nonce) && first.since <= since)
+                .is_some_and(|(nonce, first)| queue.is_gapless(*nonce) && first.since <= since)
         })
     }
 
@@ -588,16 +595,17 @@ impl Mempool {
     pub fn is_gapless(&self, account: &AccountId, nonce: u64) -> bool {
         self.accounts
             .get(account)
-            .is_some_and(|own| own.is_gapless(nonce))
+            .is_some_and(|queue| queue.is_gapless(nonce))
     }
 
     /// Iterates over all pending transactions in queue order.
     pub fn iter(&self) -> impl Iterator<Item = &SignedTransaction> {
-        let own = self
+        let queue = self
             .turns
             .values()
             .filter_map(|account| self.accounts.get(account));
-        own.flat_map(|own| own.waiting().values())
+        queue
+            .flat_map(|queue| queue.waiting().values())
             .map(|waiting| &waiting.signed)
     }
 
@@ -618,12 +626,12 @@ impl Mempool {
             .flat_map(|from| self.turns.range(from..).chain(self.turns.range(..from)));
 
         for (turn, account) in turns {
-            let own = self
+            let queue = self
                 .accounts
                 .get(account)
                 .into_iter()
-                .flat_map(|own| own.waiting().values());
-            let old = own
+                .flat_map(|queue| queue.waiting().values());
+            let old = queue
                 .filter(|waiting| waiting.since <= since)
                 .take(RESENT_PER_ACCOUNT_MAX);
             let mut group: Vec<SignedTransaction> =
@@ -664,18 +672,18 @@ impl Mempool {
     /// Describes the transactions that have waited for at least `min_ms`.
     pub fn pending_for(&self, now: TimeMs, min_ms: u64) -> Vec<PendingTransaction> {
         let mut pending = Vec::new();
-        for (&account, own) in &self.accounts {
+        for (&account, queue) in &self.accounts {
             let mut passes_freeze = false;
             // Go backwards, because an exempt transaction lets the earlier ones pass too.
-            for (&nonce, waiting) in own.waiting().iter().rev() {
+            for (&nonce, waiting) in queue.waiting().iter().rev() {
                 passes_freeze |= waiting.signed.tx.op.passes_global_freeze();
                 let waited_ms = now.since_ms(waiting.since);
                 if waited_ms >= min_ms {
                     let id = waiting.id;
-                    let missing_nonce = if own.is_gapless(nonce) {
+                    let missing_nonce = if queue.is_gapless(nonce) {
                         None
                     } else {
-                        Some(own.missing_nonce())
+                        Some(queue.missing_nonce())
                     };
                     pending.push(PendingTransaction {
                         id,
@@ -695,7 +703,7 @@ impl Mempool {
         match self
             .accounts
             .get(account)
-            .and_then(|own| own.waiting().get(&nonce))
+            .and_then(|queue| queue.waiting().get(&nonce))
         {
             Some(waiting) => crate::transaction_span(waiting.id),
             None => Span::none(),
@@ -704,20 +712,21 @@ impl Mempool {
 
     /// Applies `change` to an account's queue and removes the transactions it returns from all
     /// indexes.
-    fn change(
+    fn update_queue(
         &mut self,
         account: &AccountId,
-        change: impl FnOnce(&mut AccountQueue) -> Vec<Waiting>,
+        change: impl FnOnce(&mut AccountQueue) -> Vec<PoolEntry>,
     ) {
-        let Some(own) = self.accounts.get_mut(account) else {
+        let Some(queue) = self.accounts.get_mut(account) else {
             return;
         };
 
-        let before = own.last_priority();
-        let gone = change(own);
-        let after = own.last_priority();
+        let before = queue.last_priority();
+        let removed = change(queue);
+        let after = queue.last_priority();
 
-        // Keep the account at its new place in the eviction order, or drop it if it is empty.
+        // Update the account's position in the eviction index, or remove the account if its queue
+        // is empty.
         if let Some(priority) = before
             && before != after
         {
@@ -726,16 +735,16 @@ impl Mempool {
         if let Some(priority) = after {
             self.by_priority.insert((priority, *account));
         } else {
-            if let Some(turn) = own.turn {
+            if let Some(turn) = queue.turn {
                 self.turns.remove(&turn);
             }
             self.accounts.remove(account);
         }
 
-        for waiting in &gone {
+        for waiting in &removed {
             self.urgencies
                 .entry(waiting.urgency)
-                .and_modify(|alike| *alike = alike.saturating_sub(1));
+                .and_modify(|count| *count = count.saturating_sub(1));
             self.ids.remove(&waiting.id);
             self.bytes = self.bytes.saturating_sub(waiting.bytes);
             self.expiries.remove(&(
@@ -743,9 +752,9 @@ impl Mempool {
                 *account,
                 waiting.signed.tx.nonce,
             ));
-            Payer::release(&mut self.payers, waiting);
+            PayerTotals::release(&mut self.payers, waiting);
             if waiting.was_next {
-                Payer::release(&mut self.next_nonce_payers, waiting);
+                PayerTotals::release(&mut self.next_nonce_payers, waiting);
             }
         }
     }

@@ -36,7 +36,8 @@ impl NonceAllocator {
 
     /// Reserves a free nonce that blocks the nonce `blocked`, if there is one.
     ///
-    /// The search goes down only to the previous reservation, whose holder fills the gaps below it.
+    /// The search goes down from `blocked` and stops at the first reserved nonce. The holder of
+    /// that reservation fills the gaps below it.
     pub fn reserve_gap(
         &mut self,
         next_nonce: u64,

@@ -342,18 +342,18 @@ impl SignedRestart {
         &self,
         node: &RestartContext<'_>,
     ) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
-        let order = &self.command;
-        let height = order.base.height;
-        order
+        let command = &self.command;
+        let height = command.base.height;
+        command
             .base
             .verify(node.certifiers, node.context)
             .map_err(|_| RestartRefused::BadCertificate { height })?;
         self.check_sequence(node)?;
 
-        let kept = self.kept(node)?;
-        if results(&kept) != order.retained {
+        let kept = self.retained_blocks(node)?;
+        if results(&kept) != command.retained {
             let base = height;
-            let named = order.retained.len();
+            let named = command.retained.len();
             return Err(RestartRefused::Stays {
                 base,
                 named,
@@ -363,27 +363,31 @@ impl SignedRestart {
 
         check_times(node, &kept)?;
         self.check_base(node, &kept)?;
-        let mut blocks = order.lacking((node.tip.height, node.tip.block))?;
+        let mut blocks = command.lacking((node.tip.height, node.tip.block))?;
         blocks.extend(kept);
         Ok(blocks)
     }
 
     /// Returns the retained blocks above the base. After a fork no blocks are retained, because the
     /// operators have chosen one branch for the new chain.
-    fn kept(&self, node: &RestartContext<'_>) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
+    fn retained_blocks(
+        &self,
+        node: &RestartContext<'_>,
+    ) -> Result<Vec<(Block, Certificate)>, RestartRefused> {
         if needs_new_chain(node.halted) {
             return Ok(Vec::new());
         }
 
-        let in_place = |one: &&SignedStatement| {
-            let said = &one.statement;
-            (said.context, said.epoch, said.round) == (*node.context, node.at.0, node.at.1)
+        let is_current_round = |one: &&SignedStatement| {
+            let statement = &one.statement;
+            (statement.context, statement.epoch, statement.round)
+                == (*node.context, node.at.0, node.at.1)
         };
         let valid = self
             .command
             .statements
             .iter()
-            .filter(in_place)
+            .filter(is_current_round)
             .filter(|one| one.is_signed_in(node.validators));
         let found = valid
             .map(|one| one.statement.node)
@@ -413,12 +417,12 @@ impl SignedRestart {
     /// Returns the valid signatures of distinct operators, sorted by key.
     fn valid(&self, operators: &Operators) -> Vec<KeyedSignature> {
         let message = self.command.signing_hash();
-        let known = self
+        let by_operators = self
             .signatures
             .iter()
             .take(MAX_SIGNATURES)
             .filter(|one| operators.keys.contains(&one.key));
-        let valid = known.filter(|one| verify(&one.key, message.as_bytes(), &one.signature));
+        let valid = by_operators.filter(|one| verify(&one.key, message.as_bytes(), &one.signature));
         valid
             .map(|one| (one.key, *one))
             .collect::<BTreeMap<_, _>>()
@@ -446,12 +450,12 @@ impl SignedRestart {
         let forked = needs_new_chain(node.halted);
         // The node may be above the base: it may have applied part of this command, or received the
         // certificate of a retained block.
-        let here = kept
+        let retained_at_tip = kept
             .iter()
             .find(|(block, _)| block.header.height == own)
             .map(|(block, _)| block.id());
 
-        if base < own && !forked && here != Some(node.tip.block) {
+        if base < own && !forked && retained_at_tip != Some(node.tip.block) {
             return Err(RestartRefused::RevertsFinalBlock { base, own });
         }
         if base == own && !forked && self.command.base.block != node.tip.block {
@@ -465,29 +469,29 @@ impl SignedRestart {
     }
 
     fn check_sequence(&self, node: &RestartContext<'_>) -> Result<(), RestartRefused> {
-        let order = &self.command;
+        let command = &self.command;
         let needed = needs_new_chain(node.halted);
-        let renamed = order
+        let renamed = command
             .new_chain
             .is_some_and(|name| name != node.context.chain);
-        if needed != renamed || (order.new_chain.is_some() && !renamed) {
+        if needed != renamed || (command.new_chain.is_some() && !renamed) {
             return Err(RestartRefused::ChainName { needed });
         }
 
-        if order.validators.is_empty() || !order.validators.is_well_formed() {
+        if command.validators.is_empty() || !command.validators.is_well_formed() {
             return Err(RestartRefused::Validators);
         }
-        if let Some(added) = order.validators.added_since(node.validators) {
+        if let Some(added) = command.validators.added_since(node.validators) {
             return Err(RestartRefused::NewValidator(added));
         }
 
         let (epoch, round) = node.at;
-        let changes = u32::from(order.validators != *node.validators);
+        let changes = u32::from(command.validators != *node.validators);
         let expected_epoch = Epoch(epoch.0.saturating_add(changes));
         let expected_round = Round(round.0.saturating_add(1));
-        if (order.epoch, order.round) != (expected_epoch, expected_round) {
-            let epoch = order.epoch;
-            let round = order.round;
+        if (command.epoch, command.round) != (expected_epoch, expected_round) {
+            let epoch = command.epoch;
+            let round = command.round;
             return Err(RestartRefused::Sequence {
                 epoch,
                 round,

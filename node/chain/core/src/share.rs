@@ -1,5 +1,7 @@
-//! The unit of fairness. In a private mesh, limits on transactions, state and history apply to each
-//! share. A public network uses shares only for the history that a node keeps.
+//! Fair-share accounting: maps accounts to the quotas that they count against.
+//!
+//! In a private mesh, the limits on transactions, state and history apply per [`Share`]. A public
+//! network uses shares only for the history that a node keeps.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +15,11 @@ use mesh30k_ledger::types::AccountId;
 pub enum Share {
     /// A member of a private mesh, or an account whose history a node of a public network keeps.
     Member(AccountId),
-    /// Temporary members have one together, because their token lets them join again with a new
-    /// account.
+    /// The common share of all temporary members. They cannot have one each, because their token
+    /// lets them join again with a new account.
     Temporary,
-    /// All other accounts of a public network have one together, because anyone can create more.
-    /// In any network, it also has the history that no transaction caused.
+    /// The common share of all other accounts of a public network, where anyone can create
+    /// accounts. In any network, history that no transaction caused also counts against it.
     Strangers,
 }
 
@@ -54,7 +56,7 @@ impl std::fmt::Display for Share {
     }
 }
 
-/// The share of every account.
+/// Maps any account to its [`Share`].
 pub(crate) enum Shares {
     /// A present or former member never changes its share.
     Members {

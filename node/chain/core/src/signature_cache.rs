@@ -18,7 +18,7 @@ pub struct SignatureCache {
 }
 
 impl SignatureCache {
-    fn name(key: &PublicKey, message: &Hash, signature: &Signature) -> Hash {
+    fn cache_key(key: &PublicKey, message: &Hash, signature: &Signature) -> Hash {
         // This hash never leaves the process, so it needs no domain separation.
         let mut bytes = [0; 128];
         for (to, from) in bytes
@@ -30,13 +30,13 @@ impl SignatureCache {
         Hash::of(&bytes)
     }
 
-    fn knows(&self, name: &Hash) -> bool {
-        self.valid.lock().contains(name)
+    fn contains(&self, cache_key: &Hash) -> bool {
+        self.valid.lock().contains(cache_key)
     }
 
-    fn remember(&self, names: impl IntoIterator<Item = Hash>) {
+    fn remember(&self, cache_keys: impl IntoIterator<Item = Hash>) {
         let mut valid = self.valid.lock();
-        valid.extend(names);
+        valid.extend(cache_keys);
         while valid.len() > CAPACITY {
             valid.pop_front();
         }
@@ -45,24 +45,24 @@ impl SignatureCache {
 
 impl SignatureOracle for SignatureCache {
     fn verify(&self, key: &PublicKey, message: &Hash, signature: &Signature) -> bool {
-        let name = Self::name(key, message, signature);
-        if self.knows(&name) {
+        let cache_key = Self::cache_key(key, message, signature);
+        if self.contains(&cache_key) {
             return true;
         }
         let valid = self.keys.verify(key, message, signature);
         if valid {
-            self.remember([name]);
+            self.remember([cache_key]);
         }
         valid
     }
 
     fn first_invalid(&self, items: &[(PublicKey, Hash, Signature)]) -> Option<usize> {
-        let names: Vec<Hash> = items
+        let cache_keys: Vec<Hash> = items
             .iter()
-            .map(|(key, message, sig)| Self::name(key, message, sig))
+            .map(|(key, message, sig)| Self::cache_key(key, message, sig))
             .collect();
         let unknown: Vec<usize> = (0..items.len())
-            .filter(|index| !names.get(*index).is_some_and(|n| self.knows(n)))
+            .filter(|index| !cache_keys.get(*index).is_some_and(|n| self.contains(n)))
             .collect();
 
         let fresh: Vec<_> = unknown
@@ -76,7 +76,7 @@ impl SignatureOracle for SignatureCache {
         self.remember(
             unknown
                 .iter()
-                .filter_map(|index| names.get(*index).copied()),
+                .filter_map(|index| cache_keys.get(*index).copied()),
         );
         None
     }

@@ -44,8 +44,8 @@ use undo::Undo;
 
 const BLOCK_PREFIX: u8 = b'b';
 const TRANSACTION_PREFIX: u8 = b't';
-/// The height of the last state that was installed without its blocks. It is in the table of blocks,
-/// because it describes that table.
+/// Height of the last state that was installed from a snapshot or an import, without its blocks.
+/// The key is in `Table::Blocks`, because it records a gap in that table.
 const SKIPPED_KEY: &[u8] = b"g";
 /// Raft log position of the last final block, from which the node resumes after a restart.
 const POSITION_KEY: &[u8] = b"ledger/final-position";
@@ -113,15 +113,15 @@ pub struct FinalBlock<'a> {
 pub struct LedgerStore {
     kv: Arc<dyn KvStore>,
     commit: Arc<RwLock<()>>,
-    /// A writer uses it only while it holds `commit`.
+    /// Lets readers see the previous state during a commit. A writer must hold `commit` to change
+    /// it.
     undo: Arc<Undo>,
     cache: Arc<StateCache>,
     retention_ms: Option<u64>,
     retained_blocks_min: u64,
     retained_bytes_max: u64,
     growth_bytes: Arc<AtomicI64>,
-    /// The size of the table of blocks when the store was opened. Pruning measures it when it first
-    /// needs it.
+    /// Size of `Table::Blocks` when the store was opened. Measured lazily by pruning.
     opening_bytes: Arc<OnceLock<i64>>,
 }
 
@@ -263,7 +263,7 @@ impl LedgerStore {
         if ends_epoch(block.changes) {
             // The next epoch has its own Raft group, whose log starts with the next block.
             batch.delete(Table::Misc, POSITION_KEY.to_vec());
-            if let Some(handover) = self.voted(block)? {
+            if let Some(handover) = self.voted_set_change(block)? {
                 put_set_change(&mut batch, &handover);
             }
         } else if let Some(position) = block.position {
@@ -294,8 +294,8 @@ impl LedgerStore {
         Ok(changes.keys().cloned().zip(values).collect())
     }
 
-    /// Runs `read` on the state at one final block. It waits neither for the commit of the next
-    /// block nor for another reader, either of which may hang with the disk.
+    /// Runs `read` on a consistent view of the state at one final block. Does not wait for a commit
+    /// or for another reader, either of which may be blocked on the disk.
     pub fn read<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T {
         self.undo.read(|previous| {
             let Some(previous) = previous else {
@@ -311,7 +311,10 @@ impl LedgerStore {
     ///
     /// Returns `None` if the block's certificate lacks a quorum. Such a block was finalised by a
     /// restart command, and that command is stored as the validator-set change instead.
-    fn voted(&self, block: &FinalBlock<'_>) -> Result<Option<ValidatorSetChange>, StoreError> {
+    fn voted_set_change(
+        &self,
+        block: &FinalBlock<'_>,
+    ) -> Result<Option<ValidatorSetChange>, StoreError> {
         let header = block.stored.block.header;
         let certificate = &block.stored.certificate;
         let next = next_validators(block.changes)
@@ -431,14 +434,14 @@ impl LedgerStore {
         &self,
         changes: &ChangeSet,
         handover: &ValidatorSetChange,
-        order: Option<&SignedRestart>,
+        restart: Option<&SignedRestart>,
     ) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         put_changes(&mut batch, changes);
         batch.delete(Table::Misc, POSITION_KEY.to_vec());
         put_set_change(&mut batch, handover);
-        if let Some(order) = order {
-            batch.put(Table::Misc, RESTART_KEY.to_vec(), encode(order));
+        if let Some(restart) = restart {
+            batch.put(Table::Misc, RESTART_KEY.to_vec(), encode(restart));
         }
         let _writing = self.commit.write();
         self.undo
@@ -479,8 +482,8 @@ impl LedgerStore {
     }
 }
 
-/// Logs a failed read of the state here, because a caller that only displays a value may leave it
-/// out and continue.
+/// Logs a failed read of the state and converts the error. It logs here, because a caller that only
+/// displays a value may ignore the error.
 fn unreadable(error: impl std::fmt::Display) -> StateError {
     tracing::error!(rate_limited = true, %error, "cannot read the ledger; check this node's disk");
     StateError::Storage(format!(
@@ -530,7 +533,7 @@ impl StateRead for LedgerStore {
 
     fn scan(&self, prefix: &[u8], from: &[u8], limit: usize) -> Result<Vec<Entry>, StateError> {
         let from = if from > prefix { from } else { prefix };
-        // Callers take a short result for the end of the range, so no byte limit may cut it.
+        // Set no byte limit, because callers treat a short result as the end of the range.
         self.kv
             .scan_prefix(
                 Table::State,

@@ -195,7 +195,7 @@ impl<F: SignFile> Validator<F> {
 
     /// Returns whether [`Self::record_leadership`] has yet to be called for `term`.
     pub fn is_new_leader(&self, term: u64) -> bool {
-        self.led_term.is_none_or(|(known, _)| known != term)
+        self.led_term.is_none_or(|(led, _)| led != term)
     }
 
     /// Records in the sign log that this node is the leader of `term`. This prevents double
@@ -214,12 +214,12 @@ impl<F: SignFile> Validator<F> {
             TermKey { epoch, round, term }
         };
 
-        let noted = self.sign_log.as_mut().map(|log| log.record_term(key));
-        if let Some(Err(error)) = &noted {
+        let recorded = self.sign_log.as_mut().map(|log| log.record_term(key));
+        if let Some(Err(error)) = &recorded {
             tracing::error!(%error, "validator cannot propose in this term");
             self.has_write_failed |= matches!(error, SignLogError::Io(_));
         }
-        self.led_term = Some((term, matches!(noted, Some(Ok(())))));
+        self.led_term = Some((term, matches!(recorded, Some(Ok(())))));
     }
 
     /// Builds and signs a block if one is due.
@@ -302,7 +302,8 @@ impl<F: SignFile> Validator<F> {
         }
         log_left_out(tip.0.next(), &chosen);
 
-        // Premature transactions would otherwise cause one empty block after another.
+        // Treat a mempool with only premature transactions as empty. They would otherwise cause one
+        // empty block after another.
         let must_all_wait =
             chosen.included.is_empty() && chosen.refused.iter().all(|(_, why)| why.is_premature());
         if is_whole_pool
@@ -368,9 +369,9 @@ impl<F: SignFile> Validator<F> {
 
 /// Returns the time at which a block is needed even without transactions.
 ///
-/// A private mesh needs the last and the first block of an epoch at once. It changes validators
-/// because a member is gone or leaving, and cannot tolerate another failure until the change is
-/// complete.
+/// A private mesh produces the last block of an epoch and the first of the next without delay. It
+/// changes validators because a member is gone or leaving, and cannot tolerate another failure
+/// until the change is complete.
 fn next_due(state: &dyn StateRead) -> Result<Option<TimeMs>, StateError> {
     if query::network_kind(state)?.is_membership_closed() {
         let is_last = query::next_validator_set(state)? != query::validator_set(state)?;

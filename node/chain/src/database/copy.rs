@@ -1,4 +1,5 @@
-//! The file with the copy of the ledger, and the task that keeps it up to date.
+//! The spare copy of the ledger: a file outside the database, and the task that keeps it up to
+//! date.
 
 use std::fs::{self, File};
 use std::io::{BufReader, BufWriter, Write};
@@ -28,8 +29,8 @@ const NEED_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// Limits the disk writes of a busy mesh: a state of 1 MiB is copied at most every 16 s.
 const WRITE_BYTES_PER_S: u64 = 64 << 10;
-/// Number of empty blocks after which the copy is renewed anyway. An idle mesh makes them in ten
-/// minutes.
+/// Number of empty blocks after which the copy is renewed anyway. An idle mesh produces this many
+/// in ten minutes.
 const EMPTY_BLOCKS_MAX: u64 = 120;
 
 /// Keeps a slow periodic copy from replacing the newer one that is written at shutdown.
@@ -82,7 +83,7 @@ pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
     loop {
         ledger.disk().writable().await;
         if ledger.reader().read(|state| needs_copy(ledger, state)) == Ok(false) {
-            // A copy that is not renewed would later pass for a recent one.
+            // Delete the copy. A stale one would later be mistaken for a recent one.
             if let Err(error) = if_present(fs::remove_file(dir.join(LEDGER_COPY_FILE))) {
                 tracing::warn!(rate_limited = true, %error, "cannot delete the spare copy of the ledger");
             }
@@ -154,14 +155,15 @@ fn renew(
     let file = AtomicFile::begin(&dir.join(LEDGER_COPY_FILE), Access::Owner)?;
     write(store, History::StateOnly, BufWriter::new(file.file()))?;
     let bytes = file.file().metadata()?.len();
-    // A database that is older than its copy counts as damaged, so a power loss must not cause
-    // that.
+    // Sync the database first. After a power loss it could otherwise be older than its copy, and
+    // would count as damaged.
     sync(store)?;
     file.replace()?;
     Ok(Some(bytes))
 }
 
-/// Returns whether more than a few empty blocks of one round separate the two heights.
+/// Returns whether the copy is out of date: a block after `copied` has transactions, starts a new
+/// epoch or round, or is missing, or there are more than [`EMPTY_BLOCKS_MAX`] such blocks.
 fn has_changed(store: &LedgerStore, copied: Height, height: Height) -> Result<bool, StoreError> {
     if height < copied || height.0 - copied.0 > EMPTY_BLOCKS_MAX {
         return Ok(true);

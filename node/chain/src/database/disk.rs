@@ -33,11 +33,11 @@ struct DiskTask {
 
 /// Reads the free and total space of the file system that contains `path`.
 pub fn read(path: &Path) -> io::Result<DiskReading> {
-    let found = rustix::fs::statvfs(path)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+    let stats = rustix::fs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
     Ok(DiskReading {
-        free_bytes: bytes(found.f_bavail),
-        total_bytes: bytes(found.f_blocks),
+        free_bytes: bytes(stats.f_bavail),
+        total_bytes: bytes(stats.f_blocks),
     })
 }
 
@@ -75,12 +75,12 @@ impl DiskTask {
         let was_read_only = self.disk.is_read_only();
         match read(self.disk.path()) {
             Ok(reading) => {
-                let is_told = watch.observe(TimeMs(clock::wall_ms()), reading);
+                let should_warn = watch.observe(TimeMs(clock::wall_ms()), reading);
                 self.disk.show(watch.state(), reading);
                 self.metrics
                     .disk_free_bytes
                     .set(i64::try_from(reading.free_bytes).unwrap_or(i64::MAX));
-                if is_told {
+                if should_warn {
                     tracing::warn!("{}", self.disk.sentence());
                 }
             }

@@ -77,8 +77,8 @@ impl<R: BufRead> Iterator for ExportLines<R> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut line = Vec::new();
-        let most = MAX_EXPORT_LINE_BYTES as u64 + 1;
-        match self.0.by_ref().take(most).read_until(b'\n', &mut line) {
+        let bytes_max = MAX_EXPORT_LINE_BYTES as u64 + 1;
+        match self.0.by_ref().take(bytes_max).read_until(b'\n', &mut line) {
             Ok(0) => return None,
             Ok(_) => {}
             Err(error) => return Some(Err(error)),

@@ -19,8 +19,8 @@ use crate::start::account_of;
 
 const PAGE_ENTRIES: usize = 2_048;
 
-/// Reads everything that a start needs. Returns the height of the ledger, or `None` if the database
-/// has no ledger.
+/// Checks that everything the node needs at startup is readable and consistent. Returns the height
+/// of the ledger, or `None` if the database has no ledger.
 pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError> {
     for table in Table::ALL
         .into_iter()
@@ -82,7 +82,7 @@ pub(super) fn intact_sign_log(
     }
 }
 
-/// Returns what this node has forgotten, if its sign-log is damaged or has votes for blocks that
+/// Returns the fence that this node needs, if its sign-log is damaged or has votes for blocks that
 /// the database lacks.
 pub(super) fn needed_fence(
     kv: &Arc<dyn KvStore>,
@@ -100,16 +100,17 @@ pub(super) fn needed_fence(
     let epoch = query::epoch(&store)?;
     let tip = query::tip(&store)?;
     let last = log.last(Phase::First);
-    // Independent validators may all lose their last writes in one power cut, and nobody could then
-    // seat their new keys. Their sign-logs keep them from voting twice.
+    // Losing a whole round causes a fence only if one party runs the validators. Independent
+    // validators may all lose their last writes in one power cut, and nobody would be left to
+    // register their new keys. Their sign-logs prevent double votes.
     let has_lost_round = last.is_some_and(|vote| (vote.epoch, vote.round) > (epoch, tip.round));
     if log.refused() >= Some(epoch) || (has_lost_round && query::one_party_runs_validators(&store)?)
     {
         return Ok(Some(Fence::Blocks));
     }
 
-    // One of three validators may vote for a block before it has synced it, and gets it again from
-    // the leader.
+    // The remaining check applies only to a sole validator. With several, a validator may vote for
+    // a block before it has synced it, because the leader can send the block again.
     let is_alone = query::validator_set(&store)?.len() == 1;
     // A recovery statement closes the round with a vote at the maximum height.
     let is_for_block = |height: Height| height != Height(u64::MAX);

@@ -29,7 +29,8 @@ pub fn open(
 ) -> Result<Arc<dyn KvStore>, DatabaseError> {
     let kv = open_or_rebuild(data, genesis.kind(), memory)?;
     let store = LedgerStore::new(Arc::clone(&kv));
-    // The stored fence now records what the marker said.
+    // The marker file is no longer needed, because a rebuild has already used it to choose the
+    // fence.
     if_present(fs::remove_file(data.path().join(ONLY_MEMBER_MARKER)))?;
 
     let sign_log = inspect::intact_sign_log(&store, &data.sign_log(), identity)?;
@@ -47,7 +48,8 @@ pub fn open(
         Epoch(0)
     };
     match sign_log {
-        // A rebuilt database does not know of the log. One that refuses to sign lacks some votes.
+        // Keep an intact sign-log, and record that it exists, which a rebuilt database does not
+        // know. Retire one that refuses to sign in this epoch, because it lacks some votes.
         Some(log) if log.refused() < Some(epoch) => store.mark_signed()?,
         _ => retire_sign_log(&store, &data.sign_log())?,
     }
@@ -81,8 +83,8 @@ fn open_or_rebuild(
     memory: RocksMemory,
 ) -> Result<Arc<dyn KvStore>, DatabaseError> {
     let copy_path = data.path().join(LEDGER_COPY_FILE);
-    // A damaged copy only shows that there was a ledger. A node with an intact database soon
-    // replaces it.
+    // A damaged copy has no usable height, but still proves that a ledger existed. If the database
+    // is intact, the node soon replaces the copy.
     let height_min = if copy_path.try_exists()? {
         Some(copy::read(&copy_path).map_or(Height(0), |(height, _)| height))
     } else {
@@ -94,7 +96,7 @@ fn open_or_rebuild(
     };
 
     let rebuilt = data.db().with_extension("new");
-    // A node's own copy is seconds old, but a backup may have any age.
+    // A node's own copy is seconds old, so its member list is current. A backup may have any age.
     let knows_members = data.has_run() || data.path().join(ONLY_MEMBER_MARKER).try_exists()?;
     let fence = if knows_members {
         Fence::Blocks
@@ -102,8 +104,8 @@ fn open_or_rebuild(
         Fence::Members
     };
     let height = match rebuild(&copy_path, &rebuilt, memory, fence) {
-        // The genesis names nodes from which this one can download the ledger. A private mesh may
-        // have no other.
+        // On a public network, start with an empty ledger and download it from the nodes named in
+        // the genesis. In a private mesh, no other node may have the ledger.
         Err(DatabaseError::Unreadable(_)) if !kind.is_membership_closed() => {
             let store = create(&rebuilt, memory)?;
             store.set_fence(Some(Fence::Members))?;
@@ -119,7 +121,7 @@ fn open_or_rebuild(
         height => height?,
     };
 
-    // A restored node has never had a database.
+    // Keep the damaged database for inspection. A freshly restored node has only an empty one.
     if data.has_run() {
         tracing::error!(%reason, "the database is damaged; moving it to db.damaged");
         let loss = format!(
@@ -161,8 +163,8 @@ fn rebuild(
     fence: Fence,
 ) -> Result<Height, DatabaseError> {
     let (height, store) = load_copy(copy_path, path, memory)?;
-    // An intact copy fails this check if another version wrote it. The database then stays as it
-    // is.
+    // Verify the state. This fails for an intact copy that another version wrote, and the old
+    // database is then left untouched.
     store.prepare()?;
     store.set_fence(Some(fence))?;
     copy::sync(&store)?;

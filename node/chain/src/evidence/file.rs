@@ -21,9 +21,9 @@ struct Saved {
 pub(crate) fn write(path: &Path, entries: &EvidencePool) -> io::Result<()> {
     let saved: Vec<Saved> = entries
         .iter()
-        .map(|(_, kept)| Saved {
-            seen_at: kept.seen_at,
-            evidence_hex: hex::encode(kept.evidence.encode()),
+        .map(|(_, entry)| Saved {
+            seen_at: entry.seen_at,
+            evidence_hex: hex::encode(entry.evidence.encode()),
         })
         .collect();
     mesh30k_platform::files::replace(path, &serde_json::to_vec_pretty(&saved)?, Access::Shared)

@@ -17,11 +17,11 @@ use crate::evidence::pool::InsertResult;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refusal {
     /// The evidence is invalid. The peer should not have relayed it.
-    False,
+    Invalid,
     /// This node cannot use the evidence, but the sender may have relayed it in good faith.
     Useless,
-    /// The same, found without verifying a signature. For example, this node has not reached the
-    /// evidence's epoch.
+    /// Like `Useless`, but decided without verifying a signature. For example, this node has not
+    /// reached the evidence's epoch.
     Unchecked,
 }
 
@@ -47,7 +47,7 @@ impl EvidenceStore {
             if error.is_unknown_variant() {
                 Refusal::Useless
             } else {
-                Refusal::False
+                Refusal::Invalid
             }
         });
 
@@ -57,9 +57,10 @@ impl EvidenceStore {
                 return Err(Refusal::Unchecked);
             }
 
-            // Gossipsub drops later copies, so evidence is checked even over the rate limit. That
-            // takes milliseconds, so the sender is then blamed if the check was in vain.
-            let is_over = self
+            // Verify the evidence even if the sender is over its rate limit, because gossipsub
+            // drops later copies. Verification takes milliseconds, so penalise such a sender if the
+            // evidence turns out not to be new and valid.
+            let is_over_limit = self
                 .0
                 .control
                 .admit(from, &access::TOPIC_EVIDENCE.quota)
@@ -67,7 +68,7 @@ impl EvidenceStore {
             let is_new = self
                 .check_evidence(&evidence)
                 .map(|()| self.file_evidence(&evidence) == InsertResult::New);
-            if is_over && !matches!(is_new, Ok(true) | Err(Refusal::Unchecked)) {
+            if is_over_limit && !matches!(is_new, Ok(true) | Err(Refusal::Unchecked)) {
                 self.0.control.blame(from);
             }
             is_new
@@ -76,7 +77,7 @@ impl EvidenceStore {
         match checked {
             Ok(true) => ValidationResult::Accept,
             Ok(false) | Err(Refusal::Useless | Refusal::Unchecked) => ValidationResult::Ignore,
-            Err(Refusal::False) => {
+            Err(Refusal::Invalid) => {
                 self.0.metrics.conduct.false_evidence.inc();
                 tracing::warn!(%from, "rejected invalid evidence");
                 ValidationResult::Reject
@@ -88,8 +89,8 @@ impl EvidenceStore {
     /// epoch's unbonding period has ended. Complaints must also hold under the current set, because
     /// false ones cost a former validator nothing.
     fn check_evidence(&self, evidence: &Evidence) -> Result<(), Refusal> {
-        let epoch = epoch_of(evidence).ok_or(Refusal::False)?;
-        let found = self.0.reader.read(|state| {
+        let epoch = epoch_of(evidence).ok_or(Refusal::Invalid)?;
+        let epoch_info = self.0.reader.read(|state| {
             let window_ms = query::parameter(state, Parameter::UnbondingMs)?;
             Ok::<_, StateError>((
                 query::epoch_validators(state, epoch)?,
@@ -98,7 +99,7 @@ impl EvidenceStore {
             ))
         });
         // The sender may be in an epoch that this node has not reached yet.
-        let Ok((Some(record), now, window_ms)) = found else {
+        let Ok((Some(record), now, window_ms)) = epoch_info else {
             return Err(Refusal::Unchecked);
         };
         if !record.accepts_evidence(now, window_ms) {
@@ -107,7 +108,7 @@ impl EvidenceStore {
 
         evidence
             .verify(&record.validators, &self.0.reader.context())
-            .map_err(|_| Refusal::False)?;
+            .map_err(|_| Refusal::Invalid)?;
         if matches!(evidence, Evidence::Complaints { .. }) {
             let seated = self
                 .0

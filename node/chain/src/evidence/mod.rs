@@ -75,8 +75,8 @@ impl EvidenceStore {
     /// Stores verified evidence and writes it to disk before returning.
     fn file_evidence(&self, evidence: &Evidence) -> InsertResult {
         let mut entries = self.entries();
-        let taken = entries.keep(TimeMs(clock::wall_ms()), evidence.clone());
-        match taken {
+        let result = entries.keep(TimeMs(clock::wall_ms()), evidence.clone());
+        match result {
             InsertResult::Known => {}
             InsertResult::Dropped => self.0.metrics.count_drops("evidence", 1),
             InsertResult::New => {
@@ -87,21 +87,21 @@ impl EvidenceStore {
                 self.0.filed.notify_one();
             }
         }
-        taken
+        result
     }
 
     /// Returns all evidence that this node holds against validators, in height order.
     pub fn rows(&self) -> Vec<EvidenceRow> {
         let mut entries = self.entries();
         entries.settle(self);
-        let row = |(place, kept): (&pool::EvidenceKey, &pool::PoolEntry)| EvidenceRow {
-            height: place.height,
-            kind: place.kind,
-            offender: place.offender,
-            seen_at: kept.seen_at,
-            state: kept.state,
-            tries: kept.tries,
-            evidence_hex: hex::encode(kept.evidence.encode()),
+        let row = |(key, entry): (&pool::EvidenceKey, &pool::PoolEntry)| EvidenceRow {
+            height: key.height,
+            kind: key.kind,
+            offender: key.offender,
+            seen_at: entry.seen_at,
+            state: entry.state,
+            tries: entry.tries,
+            evidence_hex: hex::encode(entry.evidence.encode()),
         };
         entries.iter().map(row).collect()
     }
@@ -111,7 +111,7 @@ impl EvidenceStore {
         let now = TimeMs(clock::wall_ms());
         entries
             .iter()
-            .filter_map(|(_, kept)| kept.evidence.suspension()?.offence(now))
+            .filter_map(|(_, entry)| entry.evidence.suspension()?.offence(now))
             .collect()
     }
 
@@ -157,8 +157,8 @@ fn load(dir: &Path) -> EvidencePool {
     let path = path_in(dir);
     let mut entries = EvidencePool::default();
     match file::read(&path) {
-        Ok(kept) => {
-            for (seen_at, evidence) in kept {
+        Ok(stored) => {
+            for (seen_at, evidence) in stored {
                 entries.keep(seen_at, evidence);
             }
         }

@@ -100,28 +100,28 @@ pub(crate) struct EvidencePool {
 impl EvidencePool {
     /// Stores verified evidence.
     pub(crate) fn keep(&mut self, at: TimeMs, evidence: Evidence) -> InsertResult {
-        let mut taken = InsertResult::Known;
-        for (place, evidence) in pieces(evidence) {
-            if self.knows(&place, &evidence) {
+        let mut result = InsertResult::Known;
+        for (key, evidence) in pieces(evidence) {
+            if self.knows(&key, &evidence) {
                 continue;
             }
 
             // New complaints about a validator replace the earlier ones.
-            if place.kind == EvidenceKind::Complaints {
+            if key.kind == EvidenceKind::Complaints {
                 self.kept
-                    .retain(|kept, _| (kept.offender, kept.kind) != (place.offender, place.kind));
+                    .retain(|other, _| (other.offender, other.kind) != (key.offender, key.kind));
             }
             if !self.make_room() {
                 return InsertResult::Dropped;
             }
 
-            let state = match place.kind {
+            let state = match key.kind {
                 EvidenceKind::DoubleVote | EvidenceKind::DoubleHeader => EvidenceState::Waiting,
                 _ => EvidenceState::ForOperators,
             };
-            let next_at = at.plus_ms(self.turns_before(place.height).saturating_mul(TURN_MS));
+            let next_at = at.plus_ms(self.turns_before(key.height).saturating_mul(TURN_MS));
             self.kept.insert(
-                place,
+                key,
                 PoolEntry {
                     evidence,
                     seen_at: at,
@@ -130,32 +130,31 @@ impl EvidencePool {
                     next_at,
                 },
             );
-            taken = InsertResult::New;
+            result = InsertResult::New;
         }
-        taken
+        result
     }
 
     /// Returns whether evidence from a peer is worth verifying. It must be new and within the
     /// per-offender limit.
     pub(crate) fn wants(&self, evidence: &Evidence) -> bool {
-        let place = EvidenceKey::of(evidence);
+        let key = EvidenceKey::of(evidence);
         let is_alike =
-            |kept: &&EvidenceKey| (kept.offender, kept.kind) == (place.offender, place.kind);
-        !self.knows(&place, evidence)
-            && self.kept.keys().filter(is_alike).count() < PER_OFFENDER_MAX
+            |other: &&EvidenceKey| (other.offender, other.kind) == (key.offender, key.kind);
+        !self.knows(&key, evidence) && self.kept.keys().filter(is_alike).count() < PER_OFFENDER_MAX
     }
 
     /// Returns whether the pool already holds this evidence. Each validator assembles its own set
     /// of complaints about an incident, so the pool keeps only one set per offender, for the latest
     /// incident.
-    fn knows(&self, place: &EvidenceKey, evidence: &Evidence) -> bool {
+    fn knows(&self, key: &EvidenceKey, evidence: &Evidence) -> bool {
         let Some(new) = evidence.suspension().map(|new| new.complaint) else {
-            return self.kept.contains_key(place);
+            return self.kept.contains_key(key);
         };
         let mut known = self
             .kept
             .values()
-            .filter_map(|kept| Some(kept.evidence.suspension()?.complaint));
+            .filter_map(|entry| Some(entry.evidence.suspension()?.complaint));
         known.any(|known| {
             known.accused == new.accused && new.time.since_ms(known.time) <= COMPLAINT_WINDOW_MS
         })
@@ -167,67 +166,72 @@ impl EvidencePool {
         if self.kept.len() < KEPT_MAX {
             return true;
         }
-        let settled = |(place, kept): (&EvidenceKey, &PoolEntry)| {
+        let settled = |(key, entry): (&EvidenceKey, &PoolEntry)| {
             matches!(
-                kept.state,
+                entry.state,
                 EvidenceState::Punished(_) | EvidenceState::GivenUp
             )
-            .then_some(*place)
+            .then_some(*key)
         };
-        let place = self.kept.iter().find_map(settled);
-        place.is_some_and(|place| self.kept.remove(&place).is_some())
+        let key = self.kept.iter().find_map(settled);
+        key.is_some_and(|key| self.kept.remove(&key).is_some())
     }
 
     /// Returns how many validators come before this one in the submission order for `height`.
     fn turns_before(&self, height: Height) -> u64 {
-        let (me, of) = self.turn;
-        me.wrapping_add(height.0).checked_rem(of).unwrap_or(0)
+        let (me, validators) = self.turn;
+        me.wrapping_add(height.0)
+            .checked_rem(validators)
+            .unwrap_or(0)
     }
 
     /// Returns the time of the next scheduled submission.
     pub(crate) fn next_at(&self) -> Option<TimeMs> {
         self.kept
             .values()
-            .filter(|kept| kept.state == EvidenceState::Waiting)
-            .map(|kept| kept.next_at)
+            .filter(|entry| entry.state == EvidenceState::Waiting)
+            .map(|entry| entry.next_at)
             .min()
     }
 
     /// Sets entries to `Punished` if the ledger has punished the offence. It does not matter which
     /// node submitted the evidence.
     pub(crate) fn settle(&mut self, view: &dyn View) {
-        for kept in self
+        for entry in self
             .kept
             .values_mut()
-            .filter(|kept| kept.state != EvidenceState::ForOperators)
+            .filter(|entry| entry.state != EvidenceState::ForOperators)
         {
-            if let Some(by) = kept.proof().and_then(|proof| view.punished(&proof.place())) {
-                kept.state = EvidenceState::Punished(by);
+            if let Some(by) = entry
+                .proof()
+                .and_then(|proof| view.punished(&proof.place()))
+            {
+                entry.state = EvidenceState::Punished(by);
             }
         }
     }
 
     /// Returns the proofs to submit now and schedules their retries.
-    pub(crate) fn due(&mut self, now: TimeMs, view: &dyn View) -> Vec<Equivocation> {
+    pub(crate) fn take_due(&mut self, now: TimeMs, view: &dyn View) -> Vec<Equivocation> {
         self.settle(view);
 
         let mut due = Vec::new();
-        for kept in self
+        for entry in self
             .kept
             .values_mut()
-            .filter(|kept| kept.state == EvidenceState::Waiting && kept.next_at <= now)
+            .filter(|entry| entry.state == EvidenceState::Waiting && entry.next_at <= now)
         {
-            let Some(proof) = kept.proof() else { continue };
-            if kept.tries >= TRIES_MAX {
-                kept.state = EvidenceState::GivenUp;
+            let Some(proof) = entry.proof() else { continue };
+            if entry.tries >= TRIES_MAX {
+                entry.state = EvidenceState::GivenUp;
             } else if view.can_pay(&proof) {
-                kept.next_at = now.plus_ms(RETRY_BACKOFF.delay_ms(kept.tries));
-                kept.tries = kept.tries.saturating_add(1);
+                entry.next_at = now.plus_ms(RETRY_BACKOFF.delay_ms(entry.tries));
+                entry.tries = entry.tries.saturating_add(1);
                 due.push(proof);
             } else {
                 // Check again later. The account may be funded by then, or another validator may
                 // have submitted the proof.
-                kept.next_at = now.plus_ms(RETRY_MAX_MS);
+                entry.next_at = now.plus_ms(RETRY_MAX_MS);
             }
         }
         due
@@ -243,9 +247,9 @@ impl EvidencePool {
     pub(crate) fn unsettled(&self) -> usize {
         let others = self
             .iter()
-            .filter(|(place, _)| place.kind != EvidenceKind::Complaints);
+            .filter(|(key, _)| key.kind != EvidenceKind::Complaints);
         others
-            .filter(|(_, kept)| !matches!(kept.state, EvidenceState::Punished(_)))
+            .filter(|(_, entry)| !matches!(entry.state, EvidenceState::Punished(_)))
             .count()
     }
 }
@@ -266,14 +270,14 @@ impl PoolEntry {
 /// Expands evidence into pool entries. Two conflicting certificates of one round also prove a
 /// double vote by every validator that signed both.
 fn pieces(evidence: Evidence) -> Vec<(EvidenceKey, Evidence)> {
-    let place = EvidenceKey::of(&evidence);
+    let key = EvidenceKey::of(&evidence);
     let mut pieces = Vec::new();
     if let Evidence::ConflictingFinals { .. } = &evidence {
         for votes in evidence.equivocations().into_iter().map(Evidence::from) {
             pieces.push((EvidenceKey::of(&votes), votes));
         }
     }
-    pieces.push((place, evidence));
+    pieces.push((key, evidence));
     pieces
 }
 
@@ -429,7 +433,7 @@ mod tests {
             [double(2, 9), double_header(2, 9)].map(|one| entries.keep(NOW, one)),
             [InsertResult::New; 2]
         );
-        let due = entries.due(NOW, &Ledger(Vec::new(), true));
+        let due = entries.take_due(NOW, &Ledger(Vec::new(), true));
         assert_eq!(
             due.into_iter().map(Evidence::from).collect::<Vec<_>>(),
             [double(2, 9), double_header(2, 9)]
@@ -447,9 +451,9 @@ mod tests {
         let mut pauses = Vec::new();
         for _ in 0..TRIES_MAX {
             assert_eq!(entries.next_at(), Some(at));
-            assert_eq!(entries.due(at, &nobody).len(), 1);
+            assert_eq!(entries.take_due(at, &nobody).len(), 1);
             assert!(
-                entries.due(at.plus_ms(1), &nobody).is_empty(),
+                entries.take_due(at.plus_ms(1), &nobody).is_empty(),
                 "once a pause"
             );
             let next = entries.next_at().unwrap();
@@ -460,7 +464,7 @@ mod tests {
             pauses[..6],
             [30_000, 60_000, 120_000, 240_000, 480_000, 600_000]
         );
-        assert!(entries.due(at, &nobody).is_empty());
+        assert!(entries.take_due(at, &nobody).is_empty());
         assert_eq!(
             (states(&entries), entries.next_at()),
             (vec![EvidenceState::GivenUp], None)
@@ -477,13 +481,13 @@ mod tests {
     fn unfunded_validator_postpones_submission() {
         let mut entries = EvidencePool::default();
         entries.keep(NOW, double(2, 9));
-        assert!(entries.due(NOW, &Ledger(Vec::new(), false)).is_empty());
+        assert!(entries.take_due(NOW, &Ledger(Vec::new(), false)).is_empty());
         let later = NOW.plus_ms(RETRY_MAX_MS);
         assert_eq!(
             (entries.next_at(), entries.iter().next().unwrap().1.tries),
             (Some(later), 0)
         );
-        assert_eq!(entries.due(later, &Ledger(Vec::new(), true)).len(), 1);
+        assert_eq!(entries.take_due(later, &Ledger(Vec::new(), true)).len(), 1);
     }
 
     #[test]
@@ -505,7 +509,7 @@ mod tests {
         };
         last.keep(NOW, double(2, 9));
         assert!(
-            last.due(NOW.plus_ms(9_000), &Ledger(vec![NodeId(2)], true))
+            last.take_due(NOW.plus_ms(9_000), &Ledger(vec![NodeId(2)], true))
                 .is_empty(),
             "it was punished meanwhile"
         );
@@ -531,7 +535,7 @@ mod tests {
             3
         );
         assert!(against.contains(&(None, EvidenceState::ForOperators)));
-        for proof in entries.due(NOW, &Ledger(Vec::new(), true)) {
+        for proof in entries.take_due(NOW, &Ledger(Vec::new(), true)) {
             let key = SecretKey::from_seed([proof.place().validator.0 as u8; 32]).public();
             assert!(proof.is_signed_by(&key, &context()));
         }

@@ -21,7 +21,7 @@ pub(crate) async fn run(store: EvidenceStore, role: ConsensusRole) {
             Vec::new()
         } else {
             let mut entries = store.entries();
-            let due = entries.due(TimeMs(clock::wall_ms()), &store);
+            let due = entries.take_due(TimeMs(clock::wall_ms()), &store);
             store.count_evidence(&entries);
             due
         };

@@ -54,8 +54,8 @@ impl Progress {
             has_advanced,
             has_one_validator,
         } = *self;
-        // `status` reports unreachable validators separately. Only a forced recovery replaces
-        // reachable ones.
+        // In a private mesh, `status` reports unreachable validators separately, so this advice is
+        // for reachable ones. Replacing those needs `--force`.
         let command = if kind.is_membership_closed() {
             "mesh30k node recover --force"
         } else {
@@ -87,7 +87,8 @@ impl Progress {
 
         // Block timestamps reveal a wrong local clock only while new blocks are arriving.
         let do_blocks_arrive = has_advanced && still_ms <= NO_PROGRESS_MS;
-        // The next block corrects a wrong time, so a stall has another cause.
+        // Do not blame a stall on the clock, because the next block would correct a wrong block
+        // time.
         if ahead_ms > CLOCKS_APART_MS && do_blocks_arrive {
             return Some(format!(
                 "this node's clock is {} behind the timestamps of new blocks, so transactions \

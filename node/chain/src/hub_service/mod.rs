@@ -25,16 +25,17 @@ use mesh30k_runtime::supervise::spawn_critical;
 use mesh30k_runtime::{clock, shared_tick};
 
 pub use self::roster_topology::RosterTopology;
-use self::scout::{Outlook, Scout, Source, Visit};
+use self::scout::{Scout, ScoutInput, Source, Visit};
 use self::selector::HubSelector;
 use crate::LedgerHandle;
 
-/// Maximum time between decisions. Blocks and connection changes cause one at once.
+/// Maximum time between two updates of the plan. A new block or a connection change triggers an
+/// update at once.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of hubs that an ordinary node tries before it turns to the validators.
 const CANDIDATES_MAX: usize = 4 * HUBS_KEPT;
 
-/// What follows from one roster and validator set.
+/// The connection plan and hub candidates derived from one roster and validator set.
 #[derive(Default)]
 struct Assignment {
     roster: Arc<Roster>,
@@ -122,7 +123,7 @@ impl HubService {
             ledger,
             plan,
         };
-        service.decide();
+        service.update_plan();
         spawn_critical("hubs", service.run());
     }
 
@@ -130,7 +131,7 @@ impl HubService {
         let mut finals = self.ledger.reader().finals();
         let mut peers = self.control.peer_changes();
         while !self.control.is_closed() {
-            self.decide();
+            self.update_plan();
             tokio::select! {
                 Ok(()) = finals.changed() => {}
                 Ok(()) = peers.changed() => {}
@@ -139,12 +140,12 @@ impl HubService {
         }
     }
 
-    fn decide(&mut self) {
+    fn update_plan(&mut self) {
         let roster = self.roster.load();
         let validators = self.roster.validators();
-        let is_news = !Arc::ptr_eq(&roster, &self.assignment.roster)
+        let has_roster_changed = !Arc::ptr_eq(&roster, &self.assignment.roster)
             || validators != self.assignment.validators;
-        if is_news {
+        if has_roster_changed {
             self.assignment = Assignment::new(roster, validators, self.control.local_peer_id());
         }
 
@@ -189,7 +190,7 @@ impl HubService {
             None => {}
         }
 
-        if is_news || plan != self.plan {
+        if has_roster_changed || plan != self.plan {
             self.plan = plan.clone();
             self.control.set_plan(plan);
         }
@@ -225,13 +226,13 @@ impl HubService {
         let still_ms = ledger.reader().still_ms();
         let age_ms = ledger.reader().block_age_ms();
         let nodes = roster.nodes.len() as u64;
-        let outlook = Outlook {
+        let input = ScoutInput {
             age_ms,
             still_ms,
             nodes,
             stand_ins: &stand_ins,
             validators: &validators,
         };
-        self.scout.step(clock::monotonic(), &outlook)
+        self.scout.step(clock::monotonic(), &input)
     }
 }

@@ -63,8 +63,9 @@ impl Topology for RosterTopology {
         self.is_edge_topic(topic)
     }
 
-    /// The backbone is small, and any node may need all of it: an event's origin dials every
-    /// coordinator. The nodes of one sector are each other's cluster leads.
+    /// Returns `true` for hubs, validators, nodes of the same sector and served nodes. The backbone
+    /// is small, and any node may need all of it: an event's origin dials every coordinator. The
+    /// nodes of one sector act as each other's cluster leads.
     fn is_assigned(&self, peer: &PeerId) -> bool {
         let roster = self.roster.load();
         let sector_of = |peer| roster.nodes.get(&roster.node_of(peer)?)?.record.sector;
@@ -74,8 +75,9 @@ impl Topology for RosterTopology {
             || self.is_served(peer)
     }
 
-    /// A sector's voters take a closed connection as a sign that its host is down, so they keep
-    /// those of all its hosts.
+    /// Returns whether this node is one of the peer's hubs, or a voter in a sector where the peer
+    /// hosts agents. Voters stay connected to all hosts of their sector, because they treat a
+    /// closed connection as a sign that the host is down.
     fn is_served(&self, peer: &PeerId) -> bool {
         let roster = self.roster.load();
         let validators = self.roster.validators();

@@ -15,11 +15,13 @@ use mesh30k_runtime::hubs::Hub;
 /// Age of the last block at which a node is behind, in ms. An idle chain produces a block every
 /// 5 s.
 const BEHIND_MS: u64 = 10_000;
-/// Minimum time before the first visit to a stand-in, in ms. It doubles with each visit.
+/// Minimum time before the first visit to a stand-in (a hub that this node does not normally use),
+/// in ms. It doubles with each visit.
 const STAND_IN_PAUSE_MS: u64 = 20_000;
-/// The same for validators and bootstrap nodes.
+/// Minimum time before the first visit to a validator or bootstrap node, in ms. It doubles with
+/// each visit.
 const CENTRAL_PAUSE_MS: u64 = 60_000;
-/// Both times grow by at most this factor.
+/// Maximum factor by which these two pauses grow.
 const PAUSE_GROWTH_MAX: u64 = 16;
 /// Spread of the visits to validators and bootstrap nodes, in ms per registered node. It allows
 /// five visits a second.
@@ -47,7 +49,7 @@ pub(super) struct Visit {
 
 /// The input of [`Scout::step`].
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Outlook<'a> {
+pub(super) struct ScoutInput<'a> {
     /// Age of the last block, in ms.
     pub(super) age_ms: u64,
     /// Time since the last block arrived, in ms.
@@ -87,7 +89,7 @@ pub(super) struct Scout {
 }
 
 impl Scout {
-    /// Creates a scout whose jitter and choices follow from `node`, which must differ between
+    /// Creates a scout. `node` seeds the jitter and the choice of sources, and must differ between
     /// nodes.
     pub(super) fn new(node: impl Hash) -> Self {
         Self {
@@ -99,13 +101,13 @@ impl Scout {
     }
 
     /// Returns the visit that is open now.
-    pub(super) fn step(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Visit> {
-        let is_current = outlook.age_ms < BEHIND_MS;
+    pub(super) fn step(&mut self, now: TimeMs, input: &ScoutInput<'_>) -> Option<Visit> {
+        let is_current = input.age_ms < BEHIND_MS;
 
         // End a visit that has lasted too long, or during which this node fell further behind.
         if let Some(open) = &mut self.open {
-            open.least_age_ms = open.least_age_ms.min(outlook.age_ms);
-            let lost_ms = outlook.age_ms.saturating_sub(open.least_age_ms);
+            open.least_age_ms = open.least_age_ms.min(input.age_ms);
+            let lost_ms = input.age_ms.saturating_sub(open.least_age_ms);
             if lost_ms >= VISIT_MS || now.since_ms(open.since) >= VISIT_MAX_MS {
                 self.proven = is_current.then_some(open.source);
                 self.open = None;
@@ -115,23 +117,26 @@ impl Scout {
         if is_current {
             self.timers = None;
         } else if self.open.is_none() {
-            let source = self.proven.take().or_else(|| self.due(now, outlook));
+            let source = self
+                .proven
+                .take()
+                .or_else(|| self.next_due_source(now, input));
             self.open = source.map(|source| OpenVisit {
                 source,
                 since: now,
-                least_age_ms: outlook.age_ms,
+                least_age_ms: input.age_ms,
             });
         }
 
         self.open.map(|open| Visit {
             source: open.source,
-            has_blocks: outlook.still_ms < now.since_ms(open.since),
+            has_blocks: input.still_ms < now.since_ms(open.since),
         })
     }
 
-    fn due(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Source> {
+    fn next_due_source(&mut self, now: TimeMs, input: &ScoutInput<'_>) -> Option<Source> {
         let seed = self.seed;
-        let spread_ms = outlook.nodes.saturating_mul(SPREAD_PER_NODE_MS);
+        let spread_ms = input.nodes.saturating_mul(SPREAD_PER_NODE_MS);
         let timer = |visits: u32, first_ms: u64, spread_ms: u64| {
             let pause_ms =
                 Backoff::from_millis(first_ms, first_ms.saturating_mul(PAUSE_GROWTH_MAX))
@@ -159,7 +164,7 @@ impl Scout {
                 .map(Source::Node)
         };
 
-        let (near, central) = self.timers.get_or_insert_with(|| {
+        let (stand_in, central) = self.timers.get_or_insert_with(|| {
             (
                 timer(0, STAND_IN_PAUSE_MS, 0),
                 timer(0, CENTRAL_PAUSE_MS, spread_ms),
@@ -170,19 +175,19 @@ impl Scout {
             let turn = central.visits;
             *central = timer(turn.saturating_add(1), CENTRAL_PAUSE_MS, spread_ms);
             let validator = if turn.is_multiple_of(2) {
-                pick(outlook.validators, turn / 2)
+                pick(input.validators, turn / 2)
             } else {
                 None
             };
             return Some(validator.unwrap_or(Source::Bootstrap));
         }
 
-        if now < near.due_at {
+        if now < stand_in.due_at {
             return None;
         }
-        let turn = near.visits;
-        *near = timer(turn.saturating_add(1), STAND_IN_PAUSE_MS, 0);
-        pick(outlook.stand_ins, turn)
+        let turn = stand_in.visits;
+        *stand_in = timer(turn.saturating_add(1), STAND_IN_PAUSE_MS, 0);
+        pick(input.stand_ins, turn)
     }
 }
 
@@ -226,7 +231,7 @@ mod tests {
             if delivers(open) {
                 block_ms = ms;
             }
-            let outlook = Outlook {
+            let outlook = ScoutInput {
                 age_ms: ms - block_ms,
                 still_ms: ms - block_ms,
                 nodes,
@@ -320,7 +325,7 @@ mod tests {
         let (stand_ins, validators) = all.split_at(3);
         let mut scout = Scout::new(1_u64);
         let open_seconds = (0..60_000).step_by(1_000).filter(|ms| {
-            let outlook = Outlook {
+            let outlook = ScoutInput {
                 age_ms: BEHIND_MS + *ms,
                 still_ms: 0,
                 nodes: 10,

@@ -31,7 +31,8 @@ pub(super) struct HubSelector {
 }
 
 impl HubSelector {
-    /// Keeps `candidates` in order until [`HUBS_KEPT`] of them are connected or still expected.
+    /// Selects `candidates` in order, until [`HUBS_KEPT`] of them are connected or have been
+    /// missing for less than [`PATIENCE_MS`].
     pub(super) fn select(
         &mut self,
         now: TimeMs,

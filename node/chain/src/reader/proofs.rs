@@ -35,7 +35,7 @@ pub enum StateProofError {
     State(#[from] StateError),
 }
 
-fn failed(error: StoreError) -> StateError {
+fn storage_error(error: StoreError) -> StateError {
     StateError::Storage(error.to_string())
 }
 
@@ -43,13 +43,14 @@ impl LedgerReader {
     /// Returns the receipt that proves a final transaction.
     pub fn receipt(&self, id: &TxId) -> Result<Option<Receipt>, StateError> {
         let store = self.store();
-        let Some((height, index)) = store.transaction(id).map_err(failed)? else {
+        let Some((height, index)) = store.transaction(id).map_err(storage_error)? else {
             return Ok(None);
         };
 
         // The block may have been pruned. The store keeps some receipts beyond that.
-        let Some(stored) = store.block(height).map_err(failed)? else {
-            let Some(mut receipt) = store.kept_receipt(height, index).map_err(failed)? else {
+        let Some(stored) = store.block(height).map_err(storage_error)? else {
+            let Some(mut receipt) = store.kept_receipt(height, index).map_err(storage_error)?
+            else {
                 return Ok(None);
             };
             receipt.finality.validator_set_changes =
@@ -92,7 +93,7 @@ impl LedgerReader {
         let height = query::tip(store)?.height;
         let stored = store
             .block(height)
-            .map_err(failed)?
+            .map_err(storage_error)?
             .ok_or(StateProofError::NoCertificate(height))?;
         Ok(StateReceipt::build(store, key, self.finality_of(&stored)?)?)
     }
@@ -109,25 +110,30 @@ impl LedgerReader {
         let store = self.store();
         let _reading = store.reading();
         let height = query::tip(store)?.height;
-        let Some((certificate, _)) = store.certified_state(height).map_err(failed)? else {
+        let Some((certificate, _)) = store.certified_state(height).map_err(storage_error)? else {
             return Ok(None);
         };
 
         let place = (certificate.epoch, certificate.round);
         let next = store
             .set_changes_after(after, SET_CHANGES_PER_RESPONSE)
-            .map_err(failed)?;
+            .map_err(storage_error)?;
         let last = next.last().map_or(after, ValidatorSetChange::leads_to);
-        if last < place && !store.set_changes_after(last, 1).map_err(failed)?.is_empty() {
+        if last < place
+            && !store
+                .set_changes_after(last, 1)
+                .map_err(storage_error)?
+                .is_empty()
+        {
             return Ok(Some(ValidatorSetProof {
                 validator_set_changes: next,
                 certificate: None,
             }));
         }
 
-        let known = self.authority(after)?;
+        let authority = self.authority(after)?;
         let validator_set_changes =
-            needed_for_certificate(known.validators(), &next, &certificate).to_vec();
+            needed_for_certificate(authority.validators(), &next, &certificate).to_vec();
         Ok((place >= after).then_some(ValidatorSetProof {
             validator_set_changes,
             certificate: Some(certificate),
@@ -139,7 +145,10 @@ impl LedgerReader {
     pub(crate) fn authority(&self, place: (Epoch, Round)) -> Result<Authority, StateError> {
         Ok(Authority::resume(
             self.genesis(),
-            &self.store().last_set_changes(place).map_err(failed)?,
+            &self
+                .store()
+                .last_set_changes(place)
+                .map_err(storage_error)?,
         ))
     }
 
@@ -166,7 +175,10 @@ impl LedgerReader {
         &self,
         certificate: &Certificate,
     ) -> Result<Vec<ValidatorSetChange>, StateError> {
-        let all = self.store().validator_set_changes().map_err(failed)?;
+        let all = self
+            .store()
+            .validator_set_changes()
+            .map_err(storage_error)?;
         Ok(needed_for_certificate(&self.genesis().validators, &all, certificate).to_vec())
     }
 }

@@ -33,8 +33,8 @@ pub(crate) struct BranchRecord {
     /// The recoveries against which the owner has decided, such as the first one of a branch that
     /// this node has left.
     pub(crate) abandoned: Vec<Hash>,
-    /// The recoveries that have stopped this node, and wait for the owner's decision. Each
-    /// comparison renews the list.
+    /// The recoveries that have stopped this node and await the owner's decision. Each comparison
+    /// of branches with the peers replaces the list.
     #[serde(skip)]
     pub(crate) undecided: Vec<Undecided>,
     /// The block of a trusted checkpoint that an accepted restart has undone.
@@ -42,8 +42,8 @@ pub(crate) struct BranchRecord {
     pub(crate) invited: Option<InvitedBranch>,
     /// What the last invitation token says about the members.
     pub(crate) token: Option<TokenTrust>,
-    /// The member whose ledger the owner has accepted, and this node's height then. It may supply
-    /// one snapshot.
+    /// The member whose ledger the owner has accepted, and this node's height at that time. That
+    /// member may supply one snapshot.
     pub(crate) accepted: Option<(MemberName, Height)>,
     /// The members on an abandoned ledger, until the new ledger has caught up.
     pub(crate) former_members: Vec<KnownMember>,
@@ -52,7 +52,8 @@ pub(crate) struct BranchRecord {
     pub(crate) unconfirmed: BTreeSet<NodeId>,
     /// The directory to which the next start must move the ledger.
     pub(crate) set_aside_as: Option<String>,
-    /// The members' addresses when a ledger was last abandoned. An empty ledger has none.
+    /// The members' addresses when a ledger was last abandoned. They are needed to reconnect,
+    /// because the new, empty ledger lists none.
     pub(crate) contacts: Vec<String>,
     /// The members that an abandoned ledger had removed, or that a restore has not kept, until the
     /// new ledger has caught up.
@@ -96,8 +97,8 @@ pub struct UnseenMember {
 }
 
 impl BranchRecord {
-    /// Ends the trust that was only needed to catch up. A consent would otherwise apply again after
-    /// a lost fork.
+    /// Clears the trust that was only needed to catch up. Otherwise the owner's acceptance would
+    /// apply again the next time this node abandons its ledger.
     pub(crate) fn on_caught_up(&mut self) {
         self.former_members.clear();
         self.accepted = None;
@@ -112,8 +113,8 @@ impl BranchRecord {
         let shared = self.branch.shared_with(&branch);
         if let Some(undone) = self.branch.0.get(shared) {
             self.abandoned.push(undone.recovery);
-            // A branch with a recovery of its own has revoked the invitations from before the fork
-            // too.
+            // Invitations need revoking only if the new branch has no further recovery. A recovery
+            // has already revoked those from before the fork.
             if branch.0.len() == shared {
                 self.undone_recovery_base = Some(undone.base);
             }
@@ -228,8 +229,8 @@ impl BranchStore {
         while !condition(self) && changes.changed().await.is_ok() {}
     }
 
-    /// Waits until the ledger is abandoned, and the command that caused this has its answer. The
-    /// node must then exit.
+    /// Waits until the ledger is abandoned and the response to the command that caused this has
+    /// been written. The node must then exit.
     pub async fn until_abandoned(&self) {
         self.until(Self::is_ledger_abandoned).await;
         drop(self.answering.lock().await);
@@ -308,8 +309,8 @@ impl BranchStore {
     }
 }
 
-/// A damaged file does not stop the node, because the ledger has the applied recoveries and the
-/// peers have the rest.
+/// Loads the record, or returns the default if the file is damaged. The node can continue, because
+/// the ledger has the applied recoveries and the peers have the rest.
 fn load(path: &Path) -> BranchRecord {
     private_file::load_or_move_aside(path).unwrap_or_else(|error| {
         tracing::error!(%error, "continuing with the recoveries in the ledger");
@@ -333,7 +334,8 @@ pub fn record_invitation(dir: &Path, invited: InvitedBranch) -> Result<(), FileE
 pub fn record_token_trust(dir: &Path, token: TokenTrust) -> Result<(), FileError> {
     let path = dir.join(BRANCH_FILE);
     let record = load(&path);
-    // A repeated command must also start the node if the disk is full.
+    // Skip the write if nothing changes, so that a repeated command can start the node even on a
+    // full disk.
     if record.token.as_ref() == Some(&token) {
         return Ok(());
     }

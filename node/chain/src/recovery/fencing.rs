@@ -51,8 +51,8 @@ pub(crate) fn only_seat(
     let [seat] = validators.0.as_slice() else {
         return Ok(None);
     };
-    // An old backup may have an earlier key. A private mesh then waits for its owner's
-    // `node recover`.
+    // On a public network, also match by account, because an old backup may have an earlier
+    // validator key. A private mesh waits for its owner to run `node recover` in that case.
     let has_account = seat.account == ledger.wallet().account()
         && !query::network_kind(state)?.is_membership_closed();
     Ok((has_account || seat.key == ledger.wallet().validator_key()).then_some(seat.node))
@@ -77,19 +77,22 @@ pub(crate) async fn wait(
     loop {
         let tips = ask_tips(ledger, peers).await;
         fetch_from_highest(ledger, peers, &tips, feeder).await;
-        // A node that keeps up fetches the reported blocks in this time.
+        // Wait before evaluating the answers, so that this node can fetch the blocks that they
+        // report.
         shared_tick::sleep(POLL_INTERVAL).await;
 
         let step = |state: &dyn StateRead| -> Result<Option<FenceExit>, StateError> {
-            let (surveyed, absent) = survey(ledger, state, tips)?;
+            let (fence_survey, absent) = survey(ledger, state, tips)?;
             ledger
                 .health()
                 .set_silent(advice(ledger, state, &absent)?.as_deref());
-            let exit = watch.step(clock::monotonic(), &surveyed);
+            let exit = watch.step(clock::monotonic(), &fence_survey);
             // Only the owner may end a halt.
-            let is_able = ledger.halt_state().reason().is_none() && !ledger.disk().is_read_only();
-            let needs_operators = surveyed.is_only_validator && !may_recover_alone(ledger, state)?;
-            Ok(exit.filter(|_| is_able && !needs_operators))
+            let may_resume =
+                ledger.halt_state().reason().is_none() && !ledger.disk().is_read_only();
+            let needs_operators =
+                fence_survey.is_only_validator && !may_recover_alone(ledger, state)?;
+            Ok(exit.filter(|_| may_resume && !needs_operators))
         };
         if let Some(exit) = ledger
             .reader()
@@ -112,8 +115,8 @@ pub(crate) async fn ask_tips(ledger: &LedgerHandle, peers: &Peers) -> BTreeMap<P
         .collect()
 }
 
-/// Fetches the next blocks from the peer that is furthest ahead. The observer asks all peers in
-/// turn, which takes minutes if only one of hundreds has them.
+/// Fetches the next blocks from the peer that is furthest ahead. The observer's own round-robin
+/// would take minutes if only one of hundreds of peers has them.
 async fn fetch_from_highest(
     ledger: &LedgerHandle,
     peers: &Peers,
@@ -141,14 +144,16 @@ async fn fetch_from_highest(
     }
 }
 
-/// In a private mesh, the recovery itself checks that this member is an operator.
+/// Returns whether this node may start a new round without other operators. Always `true` in a
+/// private mesh, where the recovery itself checks that this member is an operator.
 fn may_recover_alone(ledger: &LedgerHandle, state: &dyn StateRead) -> Result<bool, StateError> {
     Ok(query::network_kind(state)?.is_membership_closed()
         || is_sole_authority(state, ledger.wallet().account_key())?)
 }
 
-/// Tells the owner of a fenced node what it waits for, in the form `problem; advice`. `absent`
-/// names the members that have not answered. Returns `None` if nobody needs this node's vote.
+/// Returns a message that tells the owner of a fenced node what the node waits for, in the form
+/// `problem; advice`. `absent` names the members that have not answered. Returns `None` on a public
+/// network if this node is not a validator.
 pub(crate) fn advice(
     ledger: &LedgerHandle,
     state: &dyn StateRead,
@@ -220,7 +225,7 @@ fn survey(
         }
     }
 
-    // The volunteers of a public network are never all online, so one answer must do.
+    // The nodes of a public network are never all online, so one answer is enough there.
     let has_absent_member = if query::network_kind(state)?.is_membership_closed() {
         awaits_owner || !absent.is_empty()
     } else {
@@ -278,7 +283,8 @@ async fn start_round(
         return Ok(());
     };
     let round = query::tip(store)?.round;
-    // A round cannot end before its first block. Nobody has one, so the round is as good as new.
+    // A round cannot end before its first block. No node has a block of this round, so lift the
+    // fence without starting a new one.
     if height == Height(0)
         || store
             .block(height)?

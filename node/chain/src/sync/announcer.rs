@@ -59,7 +59,7 @@ impl Announcer {
 
         let certificate = &announcement.certificate;
         let _block = debug_span!("block", height = certificate.height.0).entered();
-        if !is_whole(&announcement) {
+        if !is_consistent(&announcement) {
             debug!("block announcement refused: its certificate, header and body do not match");
             return ValidationResult::Reject;
         }
@@ -67,14 +67,14 @@ impl Announcer {
             return ValidationResult::Ignore;
         }
 
-        let known = self.reader.read(|state| {
+        let chain = self.reader.read(|state| {
             Ok::<_, StateError>((
                 query::validator_set(state)?,
                 query::epoch(state)?,
                 query::tip(state)?,
             ))
         });
-        let Ok((validators, epoch, tip)) = known else {
+        let Ok((validators, epoch, tip)) = chain else {
             return ValidationResult::Ignore;
         };
         let subject = (certificate.block, certificate.commitment);
@@ -97,13 +97,13 @@ impl Announcer {
         }
         let context = self.reader.context();
         if certificate.verify(&validators, &context).is_err()
-            || !is_proposed(&announcement, &validators, &context)
+            || !is_signed_by_proposer(&announcement, &validators, &context)
         {
             debug!(
                 "block announcement refused: its certificate or its proposer's signature is invalid"
             );
-            // Rival recoveries have the same epoch and round. A ban would keep their sides from
-            // meeting.
+            // Do not penalise the sender if it may follow a rival recovery, which has the same
+            // epoch and round. A ban would keep the two sides from detecting the fork.
             let may_be_rival =
                 self.reader.genesis().kind().is_membership_closed() && tip.round.0 > 0;
             return if may_be_rival {
@@ -125,7 +125,7 @@ impl Announcer {
 
 /// Returns whether the certificate matches the header and the header matches the body. Without this
 /// check, a peer could replay an old certificate with arbitrary content.
-fn is_whole(announcement: &Announcement) -> bool {
+fn is_consistent(announcement: &Announcement) -> bool {
     let certificate = &announcement.certificate;
     let header = announcement.content.header();
     if (certificate.height, certificate.block) != (header.height, header.id()) {
@@ -140,7 +140,7 @@ fn is_whole(announcement: &Announcement) -> bool {
 
 /// Returns whether the proposer signed the block. That signature is the only part that the
 /// certificate does not cover.
-fn is_proposed(
+fn is_signed_by_proposer(
     announcement: &Announcement,
     validators: &ValidatorSet,
     context: &ChainContext,
@@ -162,8 +162,8 @@ type Subject = (Hash, Hash);
 struct RelayedBlocks(BTreeMap<Height, Subject>);
 
 impl RelayedBlocks {
-    /// Returns whether to relay a block, given the local `tip`. A conflicting block at a known
-    /// height is relayed, so that other nodes learn of the fork.
+    /// Forgets old blocks, and returns whether to relay a block, given the local `tip`. A
+    /// conflicting block at a known height is relayed, so that other nodes learn of the fork.
     fn should_relay(&mut self, tip: Height, height: Height, subject: Subject) -> bool {
         let oldest = Height(tip.0.saturating_sub(OLD_BLOCKS));
         self.0 = self.0.split_off(&oldest);
@@ -199,7 +199,7 @@ mod tests {
                 content,
                 certificate: certificate.clone(),
             };
-            assert_eq!(is_whole(&announcement), is_accepted);
+            assert_eq!(is_consistent(&announcement), is_accepted);
         }
     }
 

@@ -26,8 +26,8 @@ const STUCK_AFTER: Duration = Duration::from_secs(10);
 /// Returns once this node has received no block for [`STUCK_AFTER`] although a peer was ahead all
 /// that time. On a public network, that peer must have pruned the next block.
 ///
-/// Never returns on an archive node. Unless it is a validator, it sends other peers' blocks to
-/// `feeder` instead.
+/// Never returns on an archive node, which must not skip blocks. An archive node that is not a
+/// validator fetches the missing blocks from other peers and sends them to `feeder`.
 pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Sender<Feed>) {
     let is_closed = ledger.reader().genesis().kind().is_membership_closed();
     if ledger.reader().is_archive() && ledger.role().validator().is_some() {
@@ -136,28 +136,29 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     let place = ledger
         .reader()
         .read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
-    let Ok(known) = place.and_then(|place| ledger.reader().authority(place)) else {
+    let Ok(authority) = place.and_then(|place| ledger.reader().authority(place)) else {
         return false;
     };
 
-    let place = known.place();
-    let shown = validator_set_proof::ask(ledger.control(), peer, place).await;
-    // Otherwise any member could interrupt a validator with a recovery of its own.
-    let shown = shown.filter(|shown| {
-        shown
+    let place = authority.place();
+    let proof = validator_set_proof::ask(ledger.control(), peer, place).await;
+    // Ignore recoveries that this node has not accepted. Any member could otherwise interrupt a
+    // validator with a recovery of its own.
+    let proof = proof.filter(|proof| {
+        proof
             .validator_set_changes
             .iter()
             .all(|change| ledger.trust().branch().admits(change))
     });
-    let Some(shown) = shown else { return false };
-    let Ok(later) = shown.verify(known) else {
+    let Some(proof) = proof else { return false };
+    let Ok(later) = proof.verify(authority) else {
         return false;
     };
 
     if later.place() > place {
         return true;
     }
-    shown
+    proof
         .certificate
         .is_some_and(|certificate| certificate.height > own)
         && has_pruned_next(ledger.control(), peer, own).await
@@ -191,15 +192,15 @@ async fn check_claim(
 
 /// Returns the last block on this node's branch for which `peer` shows a certificate.
 async fn proven_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
-    let known = ledger
+    let authority = ledger
         .reader()
         .current_authority()
         .unwrap_or_else(|error| crate::stop_process(&error));
-    let request = validator_set_proof::ask(ledger.control(), peer, known.place());
-    // Callers wait for all peers, so a guest gets no time to trickle.
+    let request = validator_set_proof::ask(ledger.control(), peer, authority.place());
+    // Use a short timeout, because callers wait for all peers and a slow guest would delay them.
     let limit = MEMORY_TIME + ledger.control().round_trip_timeout(&peer);
-    let shown = tokio::time::timeout(limit, request).await.ok()??;
-    shown.proven_height(known, &ledger.trust().branch().record().branch)
+    let proof = tokio::time::timeout(limit, request).await.ok()??;
+    proof.proven_height(authority, &ledger.trust().branch().record().branch)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Detects a fork within one round, by comparing certificates with peers.
 //!
 //! A validator that is restored from a disk snapshot cannot know that it has signed later blocks,
-//! and signs others at the same heights. Block sync shows this only to the side that is behind. So a
-//! validator compares its chain with each peer, and any other node with each connected validator.
-//! A node that finds a fork halts, and a recovery then chooses the branch.
+//! and signs different ones at the same heights. Block sync reveals this only to the side that is
+//! behind. A validator therefore compares its chain with each peer, and any other node with each
+//! connected validator. A node that finds a fork halts, and a recovery then chooses the branch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,12 +33,13 @@ const PEERS_PER_TICK: usize = 8;
 // An idle chain must not record pauses.
 const _: () = assert!(PAUSE_MIN_MS >= 2 * IDLE_BLOCK_MS);
 
-/// Decides when to compare the chain with each peer. The sides of a fork meet on a new connection,
-/// but may differ only from the next block on. So the pause equals the age of the connection.
+/// Decides when to compare the chain with each peer: at once on a new connection, and then with
+/// exponential backoff. The two sides of a fork may differ only from the next block on, so one
+/// comparison is not enough. Each pause equals the age of the connection.
 #[derive(Default)]
-struct Schedule(BTreeMap<PeerId, Turn>);
+struct Schedule(BTreeMap<PeerId, PeerTimer>);
 
-struct Turn {
+struct PeerTimer {
     connected_at: TimeMs,
     due_at: TimeMs,
 }
@@ -48,7 +49,7 @@ impl Schedule {
     fn step(&mut self, now: TimeMs, connected: &BTreeSet<PeerId>) -> Vec<PeerId> {
         self.0.retain(|peer, _| connected.contains(peer));
         for peer in connected {
-            self.0.entry(*peer).or_insert(Turn {
+            self.0.entry(*peer).or_insert(PeerTimer {
                 connected_at: now,
                 due_at: now,
             });
@@ -57,12 +58,12 @@ impl Schedule {
         let mut due: Vec<_> = self
             .0
             .iter_mut()
-            .filter(|(_, turn)| turn.due_at <= now)
+            .filter(|(_, timer)| timer.due_at <= now)
             .collect();
-        due.sort_by_key(|(_, turn)| turn.due_at);
+        due.sort_by_key(|(_, timer)| timer.due_at);
         let mut asked = Vec::new();
-        for (peer, turn) in due.into_iter().take(PEERS_PER_TICK) {
-            turn.due_at = now.plus_ms(now.since_ms(turn.connected_at));
+        for (peer, timer) in due.into_iter().take(PEERS_PER_TICK) {
+            timer.due_at = now.plus_ms(now.since_ms(timer.connected_at));
             asked.push(*peer);
         }
         asked
@@ -129,7 +130,7 @@ pub(crate) fn halt(ledger: &LedgerHandle, theirs: &Certificate, evidence: &[Evid
     );
 
     tracing::error!("{}", report.sentence);
-    // The evidence is not gossiped. It would jail the validators that must recover.
+    // Do not gossip the evidence, because it would jail the validators that must recover the chain.
     ledger.halt_state().persist(&report);
     ledger.halt_state().set(&report);
 }
@@ -143,7 +144,7 @@ async fn compare(
     let tip = reader.tip();
     // While a member replays the ledger, its validators may be removed machines.
     let is_trusted =
-        snapshot_trust::block_sources(ledger)?.is_none_or(|known| known.contains(&peer));
+        snapshot_trust::block_sources(ledger)?.is_none_or(|sources| sources.contains(&peer));
     if tip.height == Height(0) || !is_trusted || ledger.halt_state().reason().is_some() {
         return Ok(None);
     }

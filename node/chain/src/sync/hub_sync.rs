@@ -198,13 +198,16 @@ async fn ask(
     let answer = match call(&control, hub.peer, request).await {
         Ok(answer) => answer.map_err(|Pruned| PollOutcome::Failed),
         Err(RequestError::Busy) => Err(PollOutcome::Busy),
-        Err(_) => Err(PollOutcome::Failed),
+        Err(error) => {
+            tracing::debug!(hub = %hub.node, %error, "block request to a hub failed");
+            Err(PollOutcome::Failed)
+        }
     };
     (hub, answer)
 }
 
 /// Leaves the block topic while this node is ordinary, or a validator of a private mesh, and rejoins
-/// it otherwise. The node must be subscribed at first.
+/// it otherwise. The node must be subscribed when this is called.
 pub(crate) async fn follow_role(
     control: Control,
     hubs: Hubs,

@@ -12,8 +12,8 @@ use crate::wire::{GetManifestFrom, ManifestPart};
 
 /// Maximum number of manifest bytes per response.
 const PART_BYTES: usize = 512 * 1_024;
-/// The chunks that a machine may hold if they fit in half of its memory, or if its memory size is
-/// unknown.
+/// Number of chunks that any machine may hold, provided that they fit in half of its memory. Also
+/// the limit if the memory size is unknown.
 const CHUNKS_BASE: usize = 4_096;
 /// Downloaded chunks stay in memory until the state is rebuilt. Beyond [`CHUNKS_BASE`], they may
 /// use at most `1 / MEMORY_PART` of the machine's memory.
@@ -87,7 +87,7 @@ pub(crate) fn cut(height: Height, manifest: &[u8], offset: usize) -> Option<Mani
 /// Appends a response to the bytes received so far. Returns the next request, or `None` if the
 /// manifest is complete.
 pub(crate) fn join(
-    came: &mut Vec<u8>,
+    received: &mut Vec<u8>,
     answer: Option<ManifestPart>,
     chunks_max: usize,
 ) -> Result<Option<GetManifestFrom>, SnapshotSyncError> {
@@ -98,11 +98,11 @@ pub(crate) fn join(
     } = answer
         .filter(|part| !part.bytes.is_empty())
         .ok_or(SnapshotSyncError::None)?;
-    if came.len().saturating_add(bytes.len()) > manifest_bytes_max(chunks_max) {
+    if received.len().saturating_add(bytes.len()) > manifest_bytes_max(chunks_max) {
         return Err(SnapshotSyncError::TooLarge { chunks_max });
     }
-    came.extend(bytes);
-    let offset = u32::try_from(came.len()).unwrap_or(u32::MAX);
+    received.extend(bytes);
+    let offset = u32::try_from(received.len()).unwrap_or(u32::MAX);
     Ok((!is_last).then_some(GetManifestFrom { height, offset }))
 }
 

@@ -18,23 +18,23 @@ use super::snapshot_server::PendingRequest;
 use crate::handle::LedgerHandle;
 use crate::wire::{Blocks, NextBlocks, Pruned, SyncRequest};
 
-/// A poll that is at most this many blocks behind shares its answer. Also the capacity of the
-/// cache.
+/// A poll that is at most this many blocks behind is answered from the shared cache. Also the
+/// capacity of that cache.
 const RECENT_BLOCKS: u64 = 8;
-/// Size of the large answers that may be sent at a time to any peers, in bytes. One address prefix
-/// may use all of it, because a lab or a local test network has many honest nodes. The network
+/// First-come budget for the large answers that are being sent, in bytes. One address prefix may
+/// use all of it, because a lab or a local test network has many honest nodes. The network also
 /// charges each copy to a budget that all lanes share.
 const OPEN_BYTES_MAX: usize = 24 << 20;
-/// A further amount that is shared fairly, because the slow readers of one prefix can hold the open
-/// one.
+/// Additional fair-share budget, in bytes. It is needed because the slow readers of one address
+/// prefix can use up [`OPEN_BYTES_MAX`].
 const FAIR_BYTES_MAX: u32 = 24 << 20;
 /// One address prefix's share of [`FAIR_BYTES_MAX`]. A larger answer is sent alone.
 const PREFIX_BYTES_MAX: u32 = 2 << 20;
 /// An answer of up to this many bytes is sent at once, so that slow readers of a large block cannot
 /// delay it.
 const SMALL_ANSWER_BYTES: usize = 16 << 10;
-/// Maximum wait of a large answer for its turn. Together with [`LONG_POLL_MS`], it is below the
-/// requester's timeout.
+/// Maximum time that a large answer waits for send budget. Together with [`LONG_POLL_MS`], it is
+/// below the requester's timeout.
 const TURN_WAIT: Duration = Duration::from_millis(1_500);
 
 /// Returns a body that holds `permit` until the network has sent or dropped it.
@@ -56,7 +56,7 @@ impl<P> AsRef<[u8]> for Sending<P> {
     }
 }
 
-/// Limits the large answers that are being sent. Both parts count bytes.
+/// Limits the bytes of large answers in flight, with a first-come budget and a fair-share budget.
 struct SendingLimit {
     open: Arc<Semaphore>,
     fair: FairQueue,
@@ -137,19 +137,19 @@ impl PollServer {
     pub(crate) async fn serve(
         &self,
         after: Height,
-        asked: PendingRequest,
+        pending: PendingRequest,
         read: impl FnOnce(Height, Height) -> Option<Result<Blocks, Pruned>> + Send + 'static,
     ) {
         let mut finals = self.ledger.reader().finals();
         let hold = Duration::from_millis(LONG_POLL_MS);
-        // The tip below shows whether this timed out.
+        // Ignore a timeout here. The check of the tip below handles it.
         let _ = tokio::time::timeout(hold, finals.wait_for(|tip| tip.height > after)).await;
 
-        // The other requests wait here while the first one reads.
+        // Hold the lock while reading, so that concurrent polls wait for the cached answer.
         let mut answers = self.answers.lock().await;
         let tip = *finals.borrow();
         if tip.height <= after {
-            return asked.answer::<NextBlocks>(&Ok(Vec::new()));
+            return pending.answer::<NextBlocks>(&Ok(Vec::new()));
         }
 
         if answers.tip != tip.height || answers.by_after.len() as u64 > RECENT_BLOCKS {
@@ -163,18 +163,18 @@ impl PollServer {
         } else {
             let encoded = move || read(after.next(), tip.height).map(|it| NextBlocks::answer(&it));
             let Ok(Some(body)) = supervise::spawn_blocking("sync-answer", encoded).await else {
-                return asked.reply.refuse("storage error on the serving node");
+                return pending.reply.refuse("storage error on the serving node");
             };
             answers.by_after.insert(after, body.clone());
             body
         };
         drop(answers);
 
-        let prefix = self.ledger.control().prefix_of(&asked.peer);
-        match await_turn(&self.sending, asked.peer, prefix, body.clone()).await {
-            Some(body) => asked.reply.send(body),
-            None if asked.reply.preempt_slow_peers(body.len()) => asked.reply.send(body),
-            None => asked.reply.busy(),
+        let prefix = self.ledger.control().prefix_of(&pending.peer);
+        match await_turn(&self.sending, pending.peer, prefix, body.clone()).await {
+            Some(body) => pending.reply.send(body),
+            None if pending.reply.preempt_slow_peers(body.len()) => pending.reply.send(body),
+            None => pending.reply.busy(),
         }
     }
 }

@@ -31,38 +31,38 @@ pub(crate) async fn follow_set_changes(
     };
     check_source(ledger, peer, [authority.validators()])?;
 
-    let mut last = Vec::new();
-    while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
-        let next = shown.verify(authority.clone())?;
+    let mut unstored = Vec::new();
+    while let Some(proof) = validator_set_proof::ask(control, peer, authority.place()).await {
+        let next = proof.verify(authority.clone())?;
         check_source(
             ledger,
             peer,
-            shown
+            proof
                 .validator_set_changes
                 .iter()
                 .map(ValidatorSetChange::validators),
         )?;
-        if !shown
+        if !proof
             .validator_set_changes
             .iter()
             .all(|change| ledger.trust().branch().admits(change))
         {
             return Err(SnapshotSyncError::OtherBranch);
         }
-        let contradicts = ledger.reader().read(|state| shown.contradicts(state));
+        let contradicts = ledger.reader().read(|state| proof.contradicts(state));
         if contradicts.map_err(|error| SnapshotSyncError::Storage(error.to_string()))? {
             return Err(SnapshotSyncError::Recovery);
         }
         if let Some(checkpoint) = ledger.trust().checkpoint() {
             checkpoint.check_validators(authority.place().0, authority.validators())?;
-            for handover in &shown.validator_set_changes {
+            for handover in &proof.validator_set_changes {
                 checkpoint.check_validators(handover.leads_to().0, handover.validators())?;
             }
         }
 
-        if shown.certificate.is_some() {
-            last.extend(shown.validator_set_changes);
-            return Ok((next, last));
+        if proof.certificate.is_some() {
+            unstored.extend(proof.validator_set_changes);
+            return Ok((next, unstored));
         }
         if next.place() <= authority.place() {
             return Err(SnapshotSyncError::Peer(
@@ -73,7 +73,7 @@ pub(crate) async fn follow_set_changes(
         ledger
             .reader()
             .store()
-            .store_set_changes(&last)
+            .store_set_changes(&unstored)
             .map_err(|error| SnapshotSyncError::Storage(error.to_string()))?;
         let mut followed = followed.lock();
         if followed
@@ -84,12 +84,12 @@ pub(crate) async fn follow_set_changes(
         }
 
         authority = next;
-        last = shown.validator_set_changes;
+        unstored = proof.validator_set_changes;
     }
-    Ok((authority, last))
+    Ok((authority, unstored))
 }
 
-/// Fails unless this node may take from `peer` what each of these validator `sets` has signed.
+/// Fails unless `peer` is a trusted source for data signed by each of these validator `sets`.
 fn check_source<'a>(
     ledger: &LedgerHandle,
     peer: PeerId,

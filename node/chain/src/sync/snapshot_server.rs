@@ -48,8 +48,8 @@ const IN_USE_MS: u64 = 10_000;
 const POSTPONED_MAX_MS: u64 = 600_000;
 /// Number of snapshots that are kept for slow downloads, in addition to the two most recent ones.
 const RETAINED_MAX: usize = 2;
-/// Such a snapshot keeps its place for this many ms after a chunk request. A requester waits up to
-/// 120 s for a chunk.
+/// A retained snapshot is kept for this many ms after a chunk request. A requester waits up to 120
+/// s for a chunk.
 const RETAINED_IDLE_MS: u64 = 180_000;
 
 /// A pending request. It holds a rate-limit permit until it is answered.
@@ -225,7 +225,11 @@ impl SnapshotServer {
 
     /// Responds with the manifest of a recent snapshot, creating one if necessary. `place` is the
     /// current epoch and round.
-    pub(super) fn manifest(self: &Arc<Self>, place: Option<(Epoch, Round)>, asked: PendingRequest) {
+    pub(super) fn manifest(
+        self: &Arc<Self>,
+        place: Option<(Epoch, Round)>,
+        pending: PendingRequest,
+    ) {
         let stale = self
             .ledger
             .reader()
@@ -239,15 +243,15 @@ impl SnapshotServer {
         if let Some(snapshot) = available.current(monotonic(), stale, place) {
             let answer = manifest_parts::cut(snapshot.height, &snapshot.manifest, 0);
             drop(available);
-            return asked.answer::<GetManifest>(&answer);
+            return pending.answer::<GetManifest>(&answer);
         }
 
         // The first request starts a new snapshot, and later ones wait for it.
         match &mut available.waiting {
-            Some(waiting) if waiting.len() < WAITING_MAX => waiting.push(asked),
-            Some(_) => asked.reply.busy(),
+            Some(waiting) if waiting.len() < WAITING_MAX => waiting.push(pending),
+            Some(_) => pending.reply.busy(),
             None => {
-                available.waiting = Some(vec![asked]);
+                available.waiting = Some(vec![pending]);
                 let server = Arc::clone(self);
                 supervise::spawn_blocking("snapshot-server", move || create_and_serve(server));
             }
@@ -263,14 +267,14 @@ impl SnapshotServer {
     }
 
     /// Responds with a chunk of the snapshot at `height`, if that snapshot is still available.
-    pub(super) fn chunk(&self, height: Height, index: usize, asked: PendingRequest) {
+    pub(super) fn chunk(&self, height: Height, index: usize, pending: PendingRequest) {
         let Some(chunks) = self.available().on_chunk_request(monotonic(), height) else {
-            return asked.answer::<GetChunk>(&None);
+            return pending.answer::<GetChunk>(&None);
         };
-        match chunks.try_send((index, asked)) {
+        match chunks.try_send((index, pending)) {
             Ok(()) => {}
-            Err(TrySendError::Full((_, asked))) => asked.reply.busy(),
-            Err(TrySendError::Disconnected((_, asked))) => asked.answer::<GetChunk>(&None),
+            Err(TrySendError::Full((_, pending))) => pending.reply.busy(),
+            Err(TrySendError::Disconnected((_, pending))) => pending.answer::<GetChunk>(&None),
         }
     }
 
@@ -287,8 +291,8 @@ impl SnapshotServer {
             ..
         } = &mut *available;
         retained.retain(|snapshot| snapshot.height != height);
-        for place in [last, before] {
-            place.take_if(|snapshot| snapshot.height == height);
+        for slot in [last, before] {
+            slot.take_if(|snapshot| snapshot.height == height);
         }
     }
 }
@@ -326,20 +330,20 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
     let ledger = server.ledger.clone();
     let sending = Arc::clone(&server.sending);
     let weak = Arc::downgrade(&server);
-    let making = CreationGuard(Some(server));
+    let creation = CreationGuard(Some(server));
 
-    let made = ledger
+    let result = ledger
         .reader()
         .store()
         .with_snapshot(ledger.reader().context(), |view| {
             let Some(view) = view else {
-                for asked in making.end(None) {
-                    asked.answer::<GetManifest>(&None);
+                for pending in creation.end(None) {
+                    pending.answer::<GetManifest>(&None);
                 }
                 return;
             };
 
-            let (chunks, asked) = sync_channel(WAITING_MAX);
+            let (chunks, requests) = sync_channel(WAITING_MAX);
             let manifest = view.manifest.encode();
             let header = view.manifest.header;
             let answer = manifest_parts::cut(header.height, &manifest, 0);
@@ -353,18 +357,18 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
                 last_request_at: None,
                 chunks,
             };
-            for asked in making.end(Some(snapshot)) {
-                asked.answer::<GetManifest>(&answer);
+            for pending in creation.end(Some(snapshot)) {
+                pending.answer::<GetManifest>(&answer);
             }
 
-            serve_until_idle(&asked, IDLE_TIMEOUT, monotonic, |(index, asked)| {
-                send_chunk(view, index, asked, &ledger, &sending)
+            serve_until_idle(&requests, IDLE_TIMEOUT, monotonic, |(index, pending)| {
+                send_chunk(view, index, pending, &ledger, &sending)
             });
             if let Some(server) = weak.upgrade() {
                 server.remove_snapshot(header.height);
             }
         });
-    if let Err(error) = made {
+    if let Err(error) = result {
         tracing::warn!(%error, "cannot create a snapshot");
     }
 }
@@ -372,7 +376,7 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
 fn send_chunk(
     view: &SnapshotView<'_>,
     index: usize,
-    asked: PendingRequest,
+    pending: PendingRequest,
     ledger: &LedgerHandle,
     sending: &SendingBudget,
 ) {
@@ -382,25 +386,25 @@ fn send_chunk(
         .chunks
         .get(index)
         .map_or(0, |chunk| chunk.bytes as usize);
-    let prefix = ledger.control().prefix_of(&asked.peer);
-    let permit = sending.reserve(asked.peer, prefix, bytes);
+    let prefix = ledger.control().prefix_of(&pending.peer);
+    let permit = sending.reserve(pending.peer, prefix, bytes);
     let may_send = permit.is_some()
-        || (!sending.is_sending_to(prefix) && asked.reply.preempt_slow_peers(bytes));
+        || (!sending.is_sending_to(prefix) && pending.reply.preempt_slow_peers(bytes));
     if !may_send {
-        return asked.reply.busy();
+        return pending.reply.busy();
     }
 
     match view.chunk(index) {
         Ok(Some(bytes)) => {
             ledger.metrics().sync_chunks_served.inc();
-            asked
+            pending
                 .reply
                 .send(with_permit(GetChunk::answer(&Some(bytes)), permit));
         }
-        Ok(None) => asked.answer::<GetChunk>(&None),
+        Ok(None) => pending.answer::<GetChunk>(&None),
         Err(error) => {
             tracing::warn!(%error, index, "cannot read a snapshot chunk");
-            asked.reply.refuse("storage error on the serving node");
+            pending.reply.refuse("storage error on the serving node");
         }
     }
 }
@@ -408,16 +412,16 @@ fn send_chunk(
 /// Serves requests until none arrives for `quiet`, the channel closes, or the maximum lifetime is
 /// reached.
 fn serve_until_idle<T>(
-    asked: &Receiver<T>,
+    requests: &Receiver<T>,
     quiet: Duration,
     now: impl Fn() -> TimeMs,
     mut serve: impl FnMut(T),
 ) {
     let begun = now();
     while now().since_ms(begun) < LIFETIME_MAX_MS
-        && let Ok(one) = asked.recv_timeout(quiet)
+        && let Ok(request) = requests.recv_timeout(quiet)
     {
-        serve(one);
+        serve(request);
     }
 }
 

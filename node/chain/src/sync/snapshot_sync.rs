@@ -39,8 +39,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// Time that an ordinary node waits for a connection to one of its hubs before it asks other peers,
 /// in ms.
 const HUBS_WAIT_MS: u64 = 2_000;
-/// Time after which it also asks validators, in ms. The only hubs that offer a snapshot may be
-/// dishonest.
+/// Time after which an ordinary node asks validators as well as its hubs, in ms. The hubs that
+/// offer a snapshot may all be dishonest.
 const HUBS_ONLY_MS: u64 = 300_000;
 
 /// An error from downloading a snapshot.
@@ -134,7 +134,9 @@ impl From<SnapshotFailed> for SnapshotSyncError {
 
 /// The result of a request.
 enum RequestResult {
+    /// The peer is not far enough ahead for snapshot sync.
     Near(PeerId),
+    /// An inbound guest has not proven that it is far ahead.
     Stranger(PeerId),
     Offer(PeerId, Result<Box<Offer>, SnapshotSyncError>),
     Chunk {
@@ -147,6 +149,7 @@ enum RequestResult {
         bytes: usize,
         took_ms: u64,
     },
+    /// The peer no longer has the snapshot that it offered.
     Expired(PeerId),
 }
 
@@ -167,7 +170,7 @@ pub(crate) struct SnapshotSync<'a> {
     control: &'a Control,
     peers: &'a Peers,
     /// Snapshot sync is used only if a peer has reached this height.
-    far: Height,
+    min_peer_height: Height,
     /// The latest validator set verified so far, from any peer. `None` before the first request.
     followed: Arc<Mutex<Option<Authority>>>,
     started: TimeMs,
@@ -183,14 +186,14 @@ impl<'a> SnapshotSync<'a> {
         peers: &'a Peers,
         after_blocks: u64,
     ) -> Self {
-        let far = Height(ledger.reader().tip().height.0.saturating_add(after_blocks));
+        let min_peer_height = Height(ledger.reader().tip().height.0.saturating_add(after_blocks));
         let offers = Offers::new(after_blocks, wall_us().unsigned_abs());
         let requests = Requests::new();
         Self {
             ledger,
             control,
             peers,
-            far,
+            min_peer_height,
             followed: Arc::default(),
             started: monotonic(),
             offers,
@@ -210,11 +213,11 @@ impl<'a> SnapshotSync<'a> {
                     return None;
                 }
                 NextStep::Wait | NextStep::NoOffers => {
-                    if let Some(heard) = self.next(TICK).await {
-                        self.on_result(heard);
+                    if let Some(result) = self.next(TICK).await {
+                        self.on_result(result);
                     }
                 }
-                NextStep::Take(content) => match self.take(content).await {
+                NextStep::Take(content) => match self.download_and_install(content).await {
                     Ok(tip) => return Some(tip),
                     Err(SnapshotSyncError::Forked) => return None,
                     Err(SnapshotSyncError::Stalled) => {
@@ -231,7 +234,7 @@ impl<'a> SnapshotSync<'a> {
 
     /// Downloads the snapshot with this content hash, and installs it if it matches its
     /// certificate.
-    async fn take(&mut self, content: Hash) -> Result<FinalTip, SnapshotSyncError> {
+    async fn download_and_install(&mut self, content: Hash) -> Result<FinalTip, SnapshotSyncError> {
         let Offer {
             manifest,
             validator_set_changes,
@@ -317,7 +320,7 @@ impl<'a> SnapshotSync<'a> {
                 }) if content == download.content => {
                     speed_tests.on_result(monotonic(), download.plan.missing(), bytes, took_ms);
                 }
-                Some(heard) => self.on_result(heard),
+                Some(result) => self.on_result(result),
                 None => {}
             }
         }
@@ -342,8 +345,9 @@ impl<'a> SnapshotSync<'a> {
         }
 
         let certificate = assembler.manifest().manifest().certificate.clone();
-        // Rebuilding a large state takes seconds. Do not await it: a recovery cancels this future,
-        // and then writes too.
+        // Rebuilding a large state takes seconds. Block instead of awaiting a task: a recovery
+        // cancels this future and then writes to the store, so the installation must not continue
+        // in the background.
         let written = tokio::task::block_in_place(|| {
             store.install_snapshot(assembler, pairs, &validator_set_changes)
         });
@@ -378,7 +382,7 @@ impl<'a> SnapshotSync<'a> {
         for peer in self.offers.to_ask(monotonic(), connected) {
             let ledger = self.ledger.clone();
             let control = self.control.clone();
-            let far = self.far;
+            let min_peer_height = self.min_peer_height;
             let followed = Arc::clone(&self.followed);
             let is_stranger = self.peers.is_inbound_guest(&peer);
             self.requests.start(
@@ -387,7 +391,7 @@ impl<'a> SnapshotSync<'a> {
                     if is_stranger && chain_gap::credible_tip(&ledger, peer).await <= Some(own) {
                         return RequestResult::Stranger(peer);
                     }
-                    match offer_of(&ledger, &control, peer, far, &followed).await {
+                    match offer_of(&ledger, &control, peer, min_peer_height, &followed).await {
                         Ok(Some(offer)) => RequestResult::Offer(peer, Ok(Box::new(offer))),
                         Ok(None) if is_stranger => RequestResult::Stranger(peer),
                         Ok(None) => RequestResult::Near(peer),
@@ -426,7 +430,8 @@ impl<'a> SnapshotSync<'a> {
         }
     }
 
-    /// Times the first chunk of a snapshot other than `content`.
+    /// Measures the speed of an alternative to the snapshot `content`, by downloading its first
+    /// chunk.
     fn test_speed(&mut self, content: Hash, turn: usize) {
         let Some((source, height)) = self.offers.rival(content, turn) else {
             return;
@@ -468,8 +473,8 @@ impl<'a> SnapshotSync<'a> {
             .flatten()
     }
 
-    fn on_result(&mut self, heard: RequestResult) {
-        match heard {
+    fn on_result(&mut self, result: RequestResult) {
+        match result {
             // A stranger's unverified claim must not end the search.
             RequestResult::Stranger(peer) => self.offers.exclude(peer),
             RequestResult::Near(peer) => self.offers.on_near(monotonic(), peer),
@@ -565,16 +570,16 @@ pub async fn request_snapshot_part<R: Request<SyncRequest>>(
 }
 
 /// Fetches and verifies the snapshot offer of `peer`. Returns `None` if the peer is below height
-/// `far`.
+/// `min_peer_height`.
 async fn offer_of(
     ledger: &LedgerHandle,
     control: &Control,
     peer: PeerId,
-    far: Height,
+    min_peer_height: Height,
     followed: &Mutex<Option<Authority>>,
 ) -> Result<Option<Offer>, SnapshotSyncError> {
     let (height, _) = request_snapshot_part(control, peer, GetTip).await?;
-    if height < far {
+    if height < min_peer_height {
         return Ok(None);
     }
 
@@ -586,7 +591,8 @@ async fn offer_of(
     let own = ledger.reader().tip().height;
     let manifest = manifest.verify(&ledger.reader().context(), authority.validators(), own)?;
 
-    // A recovery has already decided against the later blocks of an earlier round.
+    // Refuse a snapshot from an earlier round, because a recovery has dropped that round's later
+    // blocks.
     let header = &manifest.manifest().header;
     let tip = ledger
         .reader()
@@ -660,6 +666,9 @@ async fn chunk_of(
         Ok(chunk) => chunk.ok_or(ChunkOutcome::Absent),
         Err(RequestError::Busy) => Err(ChunkOutcome::Busy),
         Err(RequestError::Malformed { .. }) => Err(ChunkOutcome::Wrong),
-        Err(_) => Err(ChunkOutcome::Failed),
+        Err(error) => {
+            tracing::debug!(peer = %ask.source, %error, "snapshot chunk request failed");
+            Err(ChunkOutcome::Failed)
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! Decides whether a member of a private mesh may install a snapshot.
 //!
-//! A node executes each block, so validators cannot change the members through one. A snapshot
-//! rests on their certificate alone. If it changes the membership, a known operator must therefore
-//! have the same block. Otherwise the node uses block sync, or asks its owner if the blocks are
-//! pruned.
+//! A node executes each block, so validators cannot use a block to forge a membership change. A
+//! snapshot is backed only by their certificate. If it changes the membership, a known operator
+//! must therefore have the same block. Otherwise the node uses block sync, or asks its owner if the
+//! blocks are pruned.
 //!
 //! A node that is behind its invitation token trusts the token's operators instead of its ledger's.
 //! It needs no confirmation for a snapshot that has the token's admission digest, apart from its
@@ -76,8 +76,8 @@ pub struct TokenTrust {
 }
 
 impl TokenTrust {
-    /// Returns the contacts and the other members of an `older` ledger, whose operators may have
-    /// been removed since.
+    /// Returns the token's contacts, and the other members of an `older` ledger. The latter are not
+    /// treated as operators, because they may have been removed since.
     fn merged_with(self, mut older: Vec<KnownMember>) -> Vec<KnownMember> {
         older.retain(|member| {
             self.contacts
@@ -92,8 +92,9 @@ impl TokenTrust {
     }
 }
 
-/// Returns the token if it is newer than this node's ledger. An abandoned ledger may have been
-/// newer still.
+/// Returns the invitation token if it is newer than this node's ledger. Returns `None` while the
+/// members of an abandoned ledger are in use, because that ledger may have been newer than the
+/// token.
 fn newer_token(ledger: &LedgerHandle) -> Option<TokenTrust> {
     let record = ledger.trust().branch().record();
     let own_height = ledger.reader().tip().height;
@@ -108,8 +109,8 @@ fn is_operator_among(members: &[KnownMember], peer: PeerId) -> bool {
         .any(|member| member.is_operator && member.peer() == Some(peer))
 }
 
-/// Returns the keys of the operators on this node's ledger that are no operators among the
-/// [`known_members`].
+/// Returns the keys of the operators on this node's ledger that the [`known_members`] do not list
+/// as operators.
 pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicKey>, StateError> {
     let operators = ledger.reader().read(query::operators)?.keys;
     let known = known_members(ledger)?;
@@ -132,9 +133,9 @@ pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicK
     Ok(unconfirmed)
 }
 
-/// Returns the members on this node's ledger. After a lost fork, the abandoned ledger counts until
-/// the new one is current. Otherwise validators could make a node forget its operators through a
-/// fork.
+/// Returns the most recent member list that this node knows: from a newer token, an abandoned
+/// ledger or its own ledger. After a lost fork, the abandoned ledger counts until the new one is
+/// current. Otherwise validators could use a fork to make a node forget its operators.
 pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, StateError> {
     if let Some(token) = newer_token(ledger) {
         return Ok(token.merged_with(members_of(ledger)?));
@@ -147,8 +148,7 @@ pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, S
     }
 }
 
-/// Returns the only peers from which this node may take its next blocks, or `None` if any peer will
-/// do.
+/// Returns the only peers that may supply this node's next blocks, or `None` if any peer may.
 ///
 /// A node that is behind its token or its abandoned ledger replays epochs whose validators may have
 /// been removed.
@@ -164,7 +164,7 @@ pub(crate) fn block_sources(ledger: &LedgerHandle) -> Result<Option<Vec<PeerId>>
     }))
 }
 
-/// Returns whether this node may take from `peer` what each of these validator `sets` has signed.
+/// Returns whether `peer` is a trusted source for data signed by each of these validator `sets`.
 pub(crate) fn may_relay<'a>(
     ledger: &LedgerHandle,
     peer: PeerId,
@@ -251,8 +251,8 @@ fn members_in(
 /// Returns the connected peers that can confirm a snapshot, or `None` if no snapshot needs a
 /// confirmation.
 fn trusted_peers(ledger: &LedgerHandle, members: &[KnownMember]) -> Option<Vec<PeerId>> {
-    // A founder that was restored from its first backup knows nobody to ask. A public network has
-    // no members.
+    // Require no confirmation if there is no other member to ask. This is the case on a public
+    // network, and for a founder that was restored from its first backup.
     if members
         .iter()
         .all(|member| member.peer() == Some(ledger.control().local_peer_id()))
@@ -327,7 +327,7 @@ pub(crate) async fn allows(
 
     let source = members
         .into_iter()
-        .find(|it| it.peer().is_some_and(|peer| sources.contains(&peer)));
+        .find(|member| member.peer().is_some_and(|peer| sources.contains(&peer)));
     ledger
         .trust()
         .branch()
@@ -378,7 +378,7 @@ async fn has_block(ledger: &LedgerHandle, peer: PeerId, result: BlockResult) -> 
         .is_some_and(|(_, certificate)| BlockResult::of(certificate) == result)
 }
 
-/// Returns whether this node may rely on the word of `peer` as an operator.
+/// Returns whether this node may trust `peer` as an operator.
 ///
 /// A ledger that is being replayed lists operators that were removed later. A newer token therefore
 /// overrides it, and after a lost fork the abandoned ledger must agree with it.

@@ -17,6 +17,7 @@ pub(crate) async fn ask(
     let (epoch, round) = after;
     let proof = call(control, peer, GetSetChanges { epoch, round })
         .await
+        .inspect_err(|error| tracing::debug!(%peer, %error, "validator-set proof request failed"))
         .ok()??;
     Some(changes_after(proof, after))
 }

@@ -25,8 +25,8 @@ pub(crate) struct HubSubmission {
 }
 
 impl HubSubmission {
-    /// Sends new transactions to the first hub in the schedule's order. It gets the whole mempool
-    /// if the previous first hub has disconnected.
+    /// Sends new transactions to the first hub in the schedule's order. Sends the whole mempool
+    /// instead if the previous first hub has disconnected.
     pub(crate) fn send_fresh(&mut self, ledger: &LedgerHandle, peers: &Peers) {
         let hubs = self.schedule.order(peers.hubs().peers());
         let first = hubs.first().copied();
@@ -44,8 +44,8 @@ impl HubSubmission {
 
     /// Sends the transactions that are due again.
     pub(crate) fn resend(&mut self, ledger: &LedgerHandle, peers: &Peers) {
-        // Validators whose clocks are far behind refuse every transaction, so their correction also
-        // ends a stall.
+        // A very old block time also counts as a stall. Validators whose clocks are far behind
+        // refuse every transaction, so everything must be sent again once the clocks are corrected.
         let is_stalled = ledger.reader().still_ms() > LONG_POLL_MS
             || ledger.reader().block_age_ms() > VALIDITY_MAX_MS;
 
@@ -107,8 +107,8 @@ impl HubSubmission {
             }
             Recipients::AllHubs => {}
             Recipients::HubsAndValidators => {
-                // The second validator passes the transaction to the others if the leader censors
-                // it too.
+                // Send to the leader and to one more validator, which passes the transaction to the
+                // others if the leader censors it.
                 let validators: Vec<PeerId> = peers.validators().map(|(_, peer)| peer).collect();
                 self.turn = self.turn.wrapping_add(1);
                 chosen.extend(

@@ -193,7 +193,7 @@ impl Transactions {
         let mut fresh = Vec::new();
         let mut pool = self.pool();
         let mut rates = self.0.member_rates.lock();
-        let mut keep =
+        let mut insert =
             |signed: SignedTransaction, assessed: Option<Assessment>, claim: Option<Claim>| {
                 let id = signed.id();
                 let Some(assessment) = assessed else {
@@ -220,7 +220,7 @@ impl Transactions {
             };
         let checked = batch.into_iter().zip(assessed).zip(claims);
         let answers = checked
-            .map(|((signed, assessed), claim)| keep(signed, assessed?, claim?))
+            .map(|((signed, assessed), claim)| insert(signed, assessed?, claim?))
             .collect();
         drop(rates);
         self.0.metrics.count_drops("pool", pool.take_evicted());
@@ -305,7 +305,7 @@ impl Transactions {
         origin: Origin,
     ) -> Result<Vec<Result<Option<Assessment>, SubmitError>>, StateError> {
         // Run the cheap checks first: keys, expiry, nonce and fee.
-        let known: Vec<bool> = {
+        let is_pooled: Vec<bool> = {
             let pool = self.pool();
             batch
                 .iter()
@@ -313,11 +313,18 @@ impl Transactions {
                 .collect()
         };
         let assessed = self.0.reader.read(|state| assess(state, now, batch))?;
-        let fresh_only = |(verdict, known): (Result<_, Rejection>, bool)| {
-            if known { Ok(None) } else { Ok(Some(verdict?)) }
+        let fresh_only = |(verdict, is_pooled): (Result<_, Rejection>, bool)| {
+            if is_pooled {
+                Ok(None)
+            } else {
+                Ok(Some(verdict?))
+            }
         };
-        let mut verdicts: Vec<Result<_, SubmitError>> =
-            assessed.into_iter().zip(known).map(fresh_only).collect();
+        let mut verdicts: Vec<Result<_, SubmitError>> = assessed
+            .into_iter()
+            .zip(is_pooled)
+            .map(fresh_only)
+            .collect();
         if origin != Origin::Validator {
             self.reject_refused_members(batch, &mut verdicts)?;
         }

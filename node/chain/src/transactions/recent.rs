@@ -18,10 +18,10 @@ const TRANSACTIONS_MAX: usize = 8_192;
 
 /// Maps the transaction ids of recent blocks to their outcomes.
 #[derive(Debug, Default)]
-pub(crate) struct RecentFinals(Mutex<Kept>);
+pub(crate) struct RecentFinals(Mutex<OutcomeCache>);
 
 #[derive(Debug, Default)]
-struct Kept {
+struct OutcomeCache {
     outcomes: HashMap<TxId, FinalOutcome>,
     blocks: VecDeque<Vec<TxId>>,
     /// Maps each awaited transaction to its waiters. An entry is removed with its last waiter, so
@@ -46,11 +46,11 @@ impl Awaited<'_> {
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
         self.finality.close();
-        let mut kept = self.finals.lock();
-        if let Some(waiting) = kept.waiting.get_mut(&self.id) {
+        let mut cache = self.finals.lock();
+        if let Some(waiting) = cache.waiting.get_mut(&self.id) {
             waiting.retain(|finality| !finality.is_closed());
             if waiting.is_empty() {
-                kept.waiting.remove(&self.id);
+                cache.waiting.remove(&self.id);
             }
         }
     }
@@ -65,27 +65,27 @@ impl RecentFinals {
             return;
         }
 
-        let mut kept = self.lock();
+        let mut cache = self.lock();
         for (id, outcome) in transactions.iter().zip(outcomes) {
-            for waiting in kept.waiting.remove(id).into_iter().flatten() {
+            for waiting in cache.waiting.remove(id).into_iter().flatten() {
                 // The waiter may have been dropped in the meantime.
                 let _ = waiting.send((height, outcome.clone()));
             }
         }
 
-        let named = transactions
+        let entries = transactions
             .iter()
             .zip(outcomes)
             .map(|(id, outcome)| (*id, (height, outcome.clone())));
-        kept.outcomes.extend(named);
-        kept.blocks.push_back(transactions.to_vec());
+        cache.outcomes.extend(entries);
+        cache.blocks.push_back(transactions.to_vec());
 
-        while kept.outcomes.len() > TRANSACTIONS_MAX
-            && kept.blocks.len() > 1
-            && let Some(oldest) = kept.blocks.pop_front()
+        while cache.outcomes.len() > TRANSACTIONS_MAX
+            && cache.blocks.len() > 1
+            && let Some(oldest) = cache.blocks.pop_front()
         {
             for id in oldest {
-                kept.outcomes.remove(&id);
+                cache.outcomes.remove(&id);
             }
         }
     }
@@ -98,12 +98,12 @@ impl RecentFinals {
     /// Returns a transaction's outcome if it is cached. Otherwise registers a waiter, atomically
     /// with the lookup.
     pub(crate) fn get_or_await(&self, id: &TxId) -> Result<FinalOutcome, Awaited<'_>> {
-        let mut kept = self.lock();
-        if let Some(finality) = kept.outcomes.get(id) {
+        let mut cache = self.lock();
+        if let Some(finality) = cache.outcomes.get(id) {
             return Ok(finality.clone());
         }
         let (sender, finality) = oneshot::channel();
-        kept.waiting.entry(*id).or_default().push(sender);
+        cache.waiting.entry(*id).or_default().push(sender);
         Err(Awaited {
             finals: self,
             id: *id,
@@ -111,7 +111,7 @@ impl RecentFinals {
         })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, OutcomeCache> {
         self.0.lock()
     }
 }

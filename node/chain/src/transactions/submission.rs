@@ -85,7 +85,8 @@ pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers) {
             wait_log.update(&ledger, &peers);
         }
 
-        // After a change of role, the fresh state sends the whole mempool along the new path.
+        // Reset the state of the unused path, so that it sends the whole mempool after a change of
+        // role.
         if peers.hubs().is_ordinary() {
             direct = DirectSubmission::default();
             through_hubs.send_fresh(&ledger, &peers);
@@ -145,7 +146,8 @@ impl DirectSubmission {
                 .transactions()
                 .pool()
                 .overdue(since, BATCH_TRANSACTIONS_MAX);
-            // Only hubs are numerous enough to need these limits.
+            // Only hubs apply the backoff and skip transactions behind a nonce gap. Other senders
+            // are too few to overload the validators.
             if peers.own_role() == Some(Role::Hub) {
                 let pool = ledger.transactions().pool();
                 overdue.retain(|signed| pool.is_gapless(&signed.tx.account, signed.tx.nonce));

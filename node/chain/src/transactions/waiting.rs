@@ -16,7 +16,7 @@ impl Transactions {
     pub async fn wait_final(&self, id: &TxId, timeout: Duration) -> Result<TxStatus, StateError> {
         let status = self.wait_stored(id, timeout).await?;
         if let TxStatus::Final(height, _) = &status {
-            self.published(*height).await;
+            self.wait_until_published(*height).await;
         }
         Ok(status)
     }
@@ -54,10 +54,10 @@ impl Transactions {
         let wait = async {
             loop {
                 left.retain(|id| {
-                    let Some(found) = self.0.recent.get(id) else {
+                    let Some(outcome) = self.0.recent.get(id) else {
                         return true;
                     };
-                    done.push(found);
+                    done.push(outcome);
                     false
                 });
                 if left.is_empty() || finals.changed().await.is_err() {
@@ -69,7 +69,7 @@ impl Transactions {
         // Transactions that miss the timeout are omitted from the result.
         let _ = tokio::time::timeout(timeout, wait).await;
         if let Some(height) = done.iter().map(|(height, _)| *height).max() {
-            self.published(height).await;
+            self.wait_until_published(height).await;
         }
         done
     }
@@ -78,7 +78,7 @@ impl Transactions {
     ///
     /// Both are updated shortly after the block is stored. Waiting for them gives read-your-writes
     /// consistency.
-    async fn published(&self, height: Height) {
+    async fn wait_until_published(&self, height: Height) {
         let mut finals = self.0.reader.finals();
         // The block is final even if this times out.
         let _ =

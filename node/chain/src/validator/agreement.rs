@@ -40,8 +40,10 @@ impl ValidatorDriver {
         let control = self.control.clone();
         let shared = Arc::clone(&self.shared);
         supervise::spawn("candidate", async move {
-            if let Ok(Some(block)) = call(&control, peer, GetCandidate { height, block }).await {
-                tokio::task::block_in_place(|| shared.on_candidate(block));
+            match call(&control, peer, GetCandidate { height, block }).await {
+                Ok(Some(block)) => tokio::task::block_in_place(|| shared.on_candidate(block)),
+                Ok(None) => {}
+                Err(error) => tracing::debug!(%peer, %height, %error, "candidate request failed"),
             }
         });
     }

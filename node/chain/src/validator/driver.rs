@@ -33,7 +33,7 @@ use crate::wire::{GetBlocks, GetVotes, ValidatorNotice, Votes};
 
 /// Interval between warnings about a stalled chain.
 const STALL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// Time after which a sign log that the disk has failed is opened again, in ms.
+/// Delay before the sign log is reopened after an I/O error, in ms.
 const SIGN_LOG_RETRY_MS: u64 = 15_000;
 /// Age of the last block at which the next one should have arrived, even on an idle chain.
 const IDLE_BLOCK_OVERDUE_MS: u64 = IDLE_BLOCK_MS + 1_000;
@@ -79,7 +79,7 @@ impl ValidatorDriver {
     /// early are dropped and requested again later.
     pub(crate) async fn run(mut self, votes: &mut Inbox) -> Ended {
         let mut catch_up = CatchUp::new(now());
-        let mut still = tokio::time::interval(STALL_WARNING_INTERVAL);
+        let mut stall_warning = tokio::time::interval(STALL_WARNING_INTERVAL);
         let watchdog = Watchdog::new(clock::monotonic());
         let watch = run_watchdog(
             self.group.clone(),
@@ -100,7 +100,7 @@ impl ValidatorDriver {
             if self.shared.core().has_ended() {
                 return Ended::EpochOver;
             }
-            if self.should_reopen_sign_log() {
+            if self.poll_sign_log_retry() {
                 return Ended::SignLogFailed;
             }
             if let Some(error) = self.group.failure() {
@@ -131,7 +131,7 @@ impl ValidatorDriver {
                     Some(inbound) => self.on_notice(inbound),
                     None => return Ended::Closed,
                 },
-                _ = still.tick() => if let Some(sentence) = self.ledger.health().stalled() {
+                _ = stall_warning.tick() => if let Some(sentence) = self.ledger.health().stalled() {
                     tracing::warn!("{sentence}");
                 },
                 () = tokio::time::sleep(pause) => {}
@@ -152,9 +152,10 @@ impl ValidatorDriver {
             && reader.block_age_ms() < IDLE_BLOCK_OVERDUE_MS
     }
 
-    /// Returns whether to retry a sign log that has failed. A disk can fill up between two checks
-    /// of its free space, and those checks do not see a quota.
-    fn should_reopen_sign_log(&mut self) -> bool {
+    /// Starts the retry timer if a write to the sign log has failed, and returns whether it is time
+    /// to reopen the log. Such failures happen because a disk can fill up between two checks of its
+    /// free space, and those checks do not see a quota.
+    fn poll_sign_log_retry(&mut self) -> bool {
         let at = clock::monotonic();
         if self.validator.has_write_failed() && self.sign_log_failed_at.is_none() {
             self.sign_log_failed_at = Some(at);
@@ -222,21 +223,21 @@ impl ValidatorDriver {
                 self.voted_height = signed.vote.height;
                 self.broadcast(&ValidatorNotice::Vote(signed));
             }
-            Effect::Finalized(done) => {
+            Effect::Finalized(finalized) => {
                 let _span = block_span(
-                    done.stored.certificate.height,
-                    done.stored.certificate.block,
+                    finalized.stored.certificate.height,
+                    finalized.stored.certificate.block,
                 )
                 .entered();
 
-                self.track_votes(&done.stored.certificate);
-                if self.is_too_late(done.stored.certificate.height) {
+                self.track_votes(&finalized.stored.certificate);
+                if self.is_too_late(finalized.stored.certificate.height) {
                     self.broadcast(&ValidatorNotice::TooLate);
                 }
                 self.ledger.replication().publish(
-                    &done.stored,
-                    &done.changes,
-                    &done.transactions,
+                    &finalized.stored,
+                    &finalized.changes,
+                    &finalized.transactions,
                     true,
                 );
             }
@@ -260,8 +261,8 @@ impl ValidatorDriver {
         }
     }
 
-    /// Returns whether only slowness has kept this validator from voting on the final block at
-    /// `height`. Of several blocks that became final together, only the last one counts.
+    /// Returns whether this validator could have voted on the final block at `height`, but was too
+    /// slow. If several blocks became final together, only the last one counts.
     fn is_too_late(&self, height: Height) -> bool {
         let fsync_wait = self.ledger.reader().store().sync_time().running;
         let core = self.shared.core();
@@ -276,8 +277,8 @@ impl ValidatorDriver {
         let Some(side) = self.ledger.role().validator() else {
             return;
         };
-        let mut call = side.vote_tracker();
-        call.on_final(
+        let mut tracker = side.vote_tracker();
+        tracker.on_final(
             clock::monotonic(),
             self.peers
                 .validators()
@@ -285,14 +286,14 @@ impl ValidatorDriver {
                 .filter(|node| *node != self.me),
         );
         for signed in &certificate.signatures {
-            call.on_vote(signed.node);
+            tracker.on_vote(signed.node);
         }
 
         self.ledger
             .metrics()
             .conduct
             .missed
-            .set(i64::try_from(call.missed().len()).unwrap_or(i64::MAX));
+            .set(i64::try_from(tracker.missed().len()).unwrap_or(i64::MAX));
     }
 
     pub(super) fn broadcast(&self, notice: &ValidatorNotice) {
@@ -330,7 +331,10 @@ impl ValidatorDriver {
                             .push(|tracker| tracker.on_vote(now(), from, vote));
                     }
                 }
-                Err(_) => return,
+                Err(error) => {
+                    tracing::debug!(%peer, %height, %error, "vote request failed");
+                    return;
+                }
             }
             shared.wake();
         });
@@ -353,7 +357,10 @@ impl ValidatorDriver {
                     from: first,
                     to: Height(first.0.saturating_add(last.0 - wanted.from.0)),
                 };
-                let Ok(Ok(blocks)) = call(&control, peer, request).await else {
+                let response = call(&control, peer, request)
+                    .await
+                    .inspect_err(|error| tracing::debug!(%peer, %error, "block request failed"));
+                let Ok(Ok(blocks)) = response else {
                     return;
                 };
                 if blocks.is_empty() {

@@ -7,8 +7,8 @@ use mesh30k_ledger::types::{AccountId, TxId};
 
 use crate::transactions::SubmitError;
 
-/// The reason why an operation from the node's account has no result. Only after
-/// [`Self::Unresolved`] can it execute.
+/// The reason why an operation from the node's account has no result. The operation can still
+/// execute only after [`Self::Unresolved`].
 #[derive(Debug, thiserror::Error)]
 pub enum WalletError {
     /// The account does not exist, or its balance does not cover the fee.

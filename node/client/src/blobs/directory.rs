@@ -12,10 +12,10 @@ use crate::ClientError;
 
 /// The most that an entry adds to a listing besides its path, in bytes.
 const ENTRY_BYTES: usize = 45;
-/// What a modification time adds to that.
+/// Additional size of an entry that has a modification time, in bytes.
 const TIME_BYTES: usize = 9;
 const OWNER_EXECUTES: u32 = 0o100;
-/// How often a file is read before we give up, if it changes each time.
+/// Maximum number of attempts to hash a file that keeps changing.
 const READ_ATTEMPTS: u32 = 3;
 
 /// Which entries of a directory to take.
@@ -33,12 +33,12 @@ pub struct Selection {
     pub excluded: Vec<PathBuf>,
 }
 
-/// An entry about which a filter decides. A link that becomes a copy is offered twice: as itself,
-/// and as its target.
+/// A directory entry that is passed to a filter. A link that will be stored as a copy is passed
+/// twice: once as the link, and once as its target.
 pub struct Candidate<'a> {
-    /// The path through which it was found.
+    /// The path through which the entry was reached.
     pub path: &'a Path,
-    /// Where it is: its name in its canonical directory.
+    /// The entry's real location: its canonical parent directory joined with its name.
     pub location: &'a Path,
     /// The canonical path of the listed directory.
     pub root: &'a Path,
@@ -92,11 +92,11 @@ impl Directory {
             filter,
             root: &root,
             ancestors: Vec::new(),
-            found: Self::default(),
+            directory: Self::default(),
             listing_bytes: 0,
         };
         walk.visit(path, &root, "")?;
-        Ok(walk.found)
+        Ok(walk.directory)
     }
 }
 
@@ -113,8 +113,8 @@ impl LocalEntry {
     }
 }
 
-/// Hashes a file during a time in which nobody writes to it. The upload then checks the content
-/// against this hash.
+/// Hashes a file, retrying if it is modified meanwhile. The upload later checks the content against
+/// this hash.
 fn hash_one_version(path: &Path) -> Result<TimedEntry, ClientError> {
     let version = |file: &Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
     for _ in 0..READ_ATTEMPTS {
@@ -149,7 +149,7 @@ struct Walk<'a> {
     root: &'a Path,
     /// The canonical paths of the directories that are being visited.
     ancestors: Vec<PathBuf>,
-    found: Directory,
+    directory: Directory,
     listing_bytes: usize,
 }
 
@@ -174,7 +174,7 @@ impl Walk<'_> {
 
             match added {
                 Err(ClientError::File { path, reason }) if self.selection.skips_unsupported => {
-                    self.found.unsupported.push((path, reason));
+                    self.directory.unsupported.push((path, reason));
                 }
                 other => other?,
             }
@@ -212,9 +212,9 @@ impl Walk<'_> {
 
         let mut metadata = child.metadata().map_err(file_error(&path))?;
         if metadata.is_symlink() {
-            if let Some(target) = self.kept_link(&location, &name) {
+            if let Some(target) = self.preserved_link_target(&location, &name) {
                 self.listing_bytes += target.len();
-                self.found.entries.insert(
+                self.directory.entries.insert(
                     name,
                     LocalEntry::Link {
                         target,
@@ -232,19 +232,19 @@ impl Walk<'_> {
         }
 
         if self.selection.excluded.contains(&location) {
-            self.found.excluded.push(path);
+            self.directory.excluded.push(path);
             if self.selection.is_exact && metadata.is_dir() {
-                self.found
+                self.directory
                     .entries
                     .insert(name, LocalEntry::Directory { modified_ns: None });
             }
         } else if metadata.is_file() {
-            self.found.entries.insert(name, LocalEntry::File(path));
+            self.directory.entries.insert(name, LocalEntry::File(path));
         } else if metadata.is_dir() {
-            let known = self.found.entries.len();
+            let entries_before = self.directory.entries.len();
             self.visit(&path, &location, &format!("{name}/"))?;
-            if self.selection.is_exact || self.found.entries.len() == known {
-                self.found.entries.insert(
+            if self.selection.is_exact || self.directory.entries.len() == entries_before {
+                self.directory.entries.insert(
                     name,
                     LocalEntry::Directory {
                         modified_ns: Some(modified_ns(&metadata)),
@@ -269,7 +269,7 @@ impl Walk<'_> {
     }
 
     /// Returns the target that a link has in the listing, or `None` if it cannot stay a link.
-    fn kept_link(&self, location: &Path, name: &str) -> Option<String> {
+    fn preserved_link_target(&self, location: &Path, name: &str) -> Option<String> {
         // Below a link that has become a copy, a relative target would mean something else.
         if !self.selection.is_exact || location != self.root.join(name) {
             return None;
@@ -287,7 +287,7 @@ impl Walk<'_> {
         };
         let inner = target.strip_prefix(self.root).ok()?;
 
-        // git-annex keeps the content of its files there, and the repository is not sent.
+        // git-annex links point into `.git`, which is not uploaded, so they must become copies.
         if inner.iter().any(|name| name == ".git") {
             return None;
         }

@@ -18,7 +18,8 @@ const BUFFER_BYTES: u64 = 256 << 10;
 /// The permissions of new files, before the umask applies.
 const FILE_MODE: u32 = 0o666;
 const EXECUTABLE_MODE: u32 = 0o777;
-/// The user has chosen the content by its hash, and it goes into a new directory.
+/// Hidden files are allowed, because the user chose the content by its hash and it is written to a
+/// new directory.
 const RULES: Rules = Rules {
     allows_hidden: true,
     is_durable: false,
@@ -158,7 +159,7 @@ impl ApiClient {
     }
 }
 
-/// Creates a link of the draft. `staging` is the path of `dir`.
+/// Creates a symbolic link inside the staged download. `staging` is the path of `dir`.
 fn save_link(dir: &ConfinedDir, staging: &Path, name: &str, target: &str) -> io::Result<()> {
     if !is_inner_link(name, target) {
         return Err(io::Error::other(format!(

@@ -92,9 +92,9 @@ pub fn cascade<E: From<EventsError>>(
         report: None,
     };
 
-    // A program's class is measured, so it may change between two steps. Its class at the start
-    // decides its turn.
-    let has_fixed_turns =
+    // A program's class is based on measurements and may change between steps. Assign each program
+    // to a step by the class that it had at the start.
+    let has_fixed_batches =
         form == CascadeForm::PriorityFirst && (plan.programs > 0 || order.sample.is_some());
     loop {
         let step = match machine.current() {
@@ -103,13 +103,13 @@ pub fn cascade<E: From<EventsError>>(
             CascadeNext::Done => break "done".clone_into(&mut result.state),
         };
 
-        let reports = if has_fixed_turns {
+        let reports = if has_fixed_batches {
             let starts = batches(&plan.selected, step.classes)
                 .into_iter()
                 .map(|ids| start_listed(wallet, order, &ids));
-            wait_in_turn(starts, wait)?
+            run_sequentially(starts, wait)?
         } else {
-            wait_in_turn([start(wallet, order, &step).map(Some)], wait)?
+            run_sequentially([start(wallet, order, &step).map(Some)], wait)?
         };
 
         let enrolled = reports.iter().map(|report| report.selected).sum();
@@ -118,8 +118,11 @@ pub fn cascade<E: From<EventsError>>(
             .map(|report| count_ready(&step, report))
             .sum();
         machine.on_result(enrolled, ready);
-        if let Some(over) = machine.results().last() {
-            let row = row(over, reports.iter().map(|report| report.event).collect());
+        if let Some(finished) = machine.results().last() {
+            let row = row(
+                finished,
+                reports.iter().map(|report| report.event).collect(),
+            );
             on_step(&row);
             result.steps.push(row);
         }
@@ -137,7 +140,7 @@ pub fn cascade<E: From<EventsError>>(
 
 /// Waits for each event before it takes the next from `starts`. Skips empty events, and stops at a
 /// cancelled one.
-fn wait_in_turn<E: From<EventsError>>(
+fn run_sequentially<E: From<EventsError>>(
     starts: impl IntoIterator<Item = Result<Option<Started>, EventsError>>,
     wait: &dyn Fn(Started) -> Result<EventReport, E>,
 ) -> Result<Vec<EventReport>, E> {
@@ -253,20 +256,20 @@ fn classes_of(set: ClassSet) -> Vec<AgentClass> {
     classes
 }
 
-fn row(over: &StepResult, events: Vec<EventId>) -> StepRow {
-    let reach = match over.step.reach {
+fn row(finished: &StepResult, events: Vec<EventId>) -> StepRow {
+    let reach = match finished.step.reach {
         Reach::Agents => "agents",
         Reach::Clusters => "clusters",
         Reach::Sectors => "sectors",
     };
     StepRow {
         reach: reach.to_owned(),
-        classes: classes_of(over.step.classes),
-        enrolled: over.enrolled,
-        ready: over.ready,
-        ready_ppm: over.ready_ppm,
-        threshold_ppm: over.step.threshold_ppm,
-        reached: over.reached,
+        classes: classes_of(finished.step.classes),
+        enrolled: finished.enrolled,
+        ready: finished.ready,
+        ready_ppm: finished.ready_ppm,
+        threshold_ppm: finished.step.threshold_ppm,
+        reached: finished.reached,
         events,
     }
 }

@@ -119,8 +119,8 @@ impl Signer {
         )
     }
 
-    /// Refuses a change that needs the CLI. In a private mesh, one vote can decide a proposal at
-    /// once.
+    /// In a private mesh, refuses a non-routine change and refers the user to the CLI, because one
+    /// vote there can decide a proposal immediately.
     fn check_kind(&self, kind: &ProposalKind, command: &str) -> Result<()> {
         if is_routine(kind) || !self.wallet.client().status()?.kind.is_membership_closed() {
             return Ok(());

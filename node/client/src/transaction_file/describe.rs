@@ -18,7 +18,8 @@ impl TransactionFile {
     }
 }
 
-/// The patterns name every field, so that a new field cannot be signed without being shown.
+/// Describes `op` line by line. The patterns name every field, so that a new field cannot be signed
+/// without being shown.
 fn lines(op: &Operation) -> Vec<String> {
     let optional = |name: &str, text: &str| (!text.is_empty()).then(|| format!("  {name}: {text}"));
 

@@ -57,7 +57,7 @@ impl Fate {
         }
     }
 
-    /// Checks that more signatures can be of use.
+    /// Checks that the transaction can still be signed.
     ///
     /// # Errors
     /// Returns [`FileError::Closed`] otherwise.

@@ -181,8 +181,8 @@ impl TransactionFile {
 
         // The first transaction of a multisig account must reveal the policy from which its address
         // is derived.
-        let revealed =
-            Some(policy.clone()).filter(|policy| policy.keys.len() > 1 && row.next_nonce == 0);
+        let must_reveal = policy.keys.len() > 1 && row.next_nonce == 0;
+        let revealed = must_reveal.then(|| policy.clone());
         Ok(Self {
             signed: SignedTransaction {
                 policy: revealed,

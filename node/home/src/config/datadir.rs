@@ -41,11 +41,12 @@ pub const GENESIS_FILE: &str = "genesis.json";
 pub const NETWORK_FILE: &str = "network.json";
 /// The file in the data directory that gets the output of a background node. Each start empties it.
 pub const LOG_FILE: &str = "node.log";
-/// The folder of the founder's data directory that has one empty file for each unused token.
+/// The folder in the founder's data directory that has one empty file for each unused validator
+/// token.
 pub const UNUSED_TOKENS_DIR: &str = "validator-tokens";
 /// The copy of the ledger from which a member of a private mesh rebuilds a lost database.
 pub const LEDGER_COPY_FILE: &str = "spare.d/ledger";
-/// An empty file by which a restore records the owner's word that the mesh has no other member.
+/// An empty file that a restore writes when the owner confirms that the mesh has no other member.
 /// The node deletes it at its first start.
 pub const ONLY_MEMBER_MARKER: &str = "spare.d/only-member";
 /// Name of the file that identifies a node's directory. It is written once.
@@ -183,7 +184,7 @@ pub fn check_access(dir: &Path) -> Result<(), OwnershipError> {
 
     let folders = STATE_FOLDERS.map(|name| dir.join(name));
     for folder in [dir.to_owned()].into_iter().chain(folders) {
-        // Whatever uses a folder reports its other errors.
+        // Only permissions matter here. The code that uses a folder reports any other error.
         let Ok(entries) = fs::read_dir(folder) else {
             continue;
         };
@@ -196,16 +197,18 @@ pub fn check_access(dir: &Path) -> Result<(), OwnershipError> {
     Ok(())
 }
 
-/// Returns whether `dir` certainly holds no node, not even one that could restore its store ID.
+/// Returns whether `dir` certainly holds no node: it has neither a store ID nor a spare copy of
+/// one.
 pub fn lacks_node(dir: &Path) -> bool {
     [dir, &dir.join(spare::DIR)]
         .iter()
         .all(|folder| matches!(folder.join(STORE_ID_FILE).try_exists(), Ok(false)))
 }
 
-/// Fails if a new node in `dir` could take the user's own subdirectories for its caches.
+/// Fails if `dir` holds no node but has unexpected subdirectories. A new node could mistake them
+/// for its caches and delete the user's files.
 pub fn check_unoccupied(dir: &Path) -> Result<(), DataDirError> {
-    // The attempt to create the directory reports any error.
+    // Ignore the error here. It is reported when the directory is created.
     let Ok(entries) = fs::read_dir(dir) else {
         return Ok(());
     };
@@ -307,8 +310,8 @@ impl DataDir {
         if path.exists() {
             return Ok(());
         }
-        let noted = mesh30k_platform::files::replace(&path, &[], Access::Shared);
-        noted.map_err(|source| DataDirError::Io {
+        let written = mesh30k_platform::files::replace(&path, &[], Access::Shared);
+        written.map_err(|source| DataDirError::Io {
             action: "creating",
             path,
             source,

@@ -48,12 +48,13 @@ const CONSTITUTION: Constitution = Constitution {
 
 /// The parameters in which a test network differs from another public network.
 const TEST_PARAMETERS: [ParameterChange; 6] = [
-    // The founder may be asleep. A vote still ends as soon as its result is certain.
+    // Leave the sole founder a whole period to vote. A vote still ends as soon as its result is
+    // certain.
     ParameterChange {
         parameter: Parameter::VotingMs,
         value: PERIOD_MS,
     },
-    // A further validator waits for the timelock.
+    // Keep the timelock short, because each new validator must wait for it.
     ParameterChange {
         parameter: Parameter::TimelockMs,
         value: MINUTE_MS,
@@ -63,7 +64,7 @@ const TEST_PARAMETERS: [ParameterChange; 6] = [
         parameter: Parameter::SectorLostAfterMs,
         value: 20_000,
     },
-    // Stake without value deters nobody.
+    // Test money has no value, so a bond would deter nobody.
     ParameterChange {
         parameter: Parameter::ValidatorBond,
         value: 0,
@@ -91,8 +92,8 @@ pub struct FoundingValidator {
     pub node: NodeRegistration,
 }
 
-/// Creates a network without founders. `set` overrides the default parameters. A floor of the
-/// constitution never exceeds its parameter's initial value.
+/// Creates a network without founders. `set` overrides the default parameters. Each minimum in the
+/// constitution is lowered to its parameter's initial value if that is smaller.
 pub fn begin(
     chain: ChainId,
     time: TimeMs,
@@ -196,7 +197,7 @@ fn add_founder(network: &mut NetworkDescription, name: &str, key: PublicKey) -> 
     let policy = KeyPolicy::single(key);
     let account = policy.account();
     // Each person is a guardian once, even if they are both an operator and a validator.
-    if !network.founders.values().any(|known| known == name) {
+    if !network.founders.values().any(|founder| founder == name) {
         network.genesis.roles.push(GenesisRole {
             role: ElectedRole::Guardian,
             account,

@@ -261,10 +261,10 @@ fn is_section(name: &str) -> bool {
 fn unknown_section(origin: &Origin, name: &str) -> ConfigError {
     // First check for a key written outside its section, which is the likeliest mistake. Then check
     // for a misspelt section name.
-    let whole = keys()
+    let full_key = keys()
         .map(|key| key.name)
         .find(|key| key.split_once('.').is_some_and(|(_, short)| short == name));
-    let nearest = whole
+    let nearest = full_key
         .map(str::to_owned)
         .or_else(|| super::nearest(name, SECTIONS.iter().map(|section| section.name)));
     ConfigError::UnknownKey {

@@ -34,7 +34,7 @@ pub enum OwnershipError {
 /// Fails if root is about to use another user's directory. `sample` is a path that the user of
 /// `dir` has created. It may differ from `dir`, because a mounted volume can have any owner.
 pub fn refuse_root(dir: &Path, sample: &Path) -> Result<(), OwnershipError> {
-    let Ok(uid) = fs::metadata(sample).map(|found| found.uid()) else {
+    let Ok(uid) = fs::metadata(sample).map(|metadata| metadata.uid()) else {
         return Ok(());
     };
     if uid == ROOT_UID || !geteuid().is_root() {
@@ -52,18 +52,18 @@ pub fn refuse_root(dir: &Path, sample: &Path) -> Result<(), OwnershipError> {
     }
 }
 
-/// Fails if permissions keep this user from reading `path`. Other errors show when it is opened.
+/// Fails if this user lacks permission to read `path`. Other errors are reported when it is opened.
 pub(crate) fn check_readable(path: &Path) -> Result<(), OwnershipError> {
     if rustix::fs::access(path, rustix::fs::Access::READ_OK) != Err(Errno::ACCESS) {
         return Ok(());
     }
 
-    // The obstacle may be a directory further up.
+    // The cause may be a parent directory, so report the deepest path whose metadata can be read.
     for path in path.ancestors() {
-        if let Ok(found) = fs::metadata(path) {
+        if let Ok(metadata) = fs::metadata(path) {
             return Err(OwnershipError::Unreadable {
                 path: path.to_owned(),
-                uid: found.uid(),
+                uid: metadata.uid(),
             });
         }
     }

@@ -98,7 +98,7 @@ impl Key {
         origin: &Origin,
         value: &toml::Value,
     ) -> Result<Value, ConfigError> {
-        let taken = match value {
+        let parsed = match value {
             toml::Value::Boolean(value) => Value::Bool(*value),
             toml::Value::Integer(value) => Value::Integer(*value),
             toml::Value::String(text) => Value::Text(text.clone()),
@@ -114,13 +114,13 @@ impl Key {
             }
             other => return Err(self.wrong_type(origin, &format!("a {}", other.type_str()))),
         };
-        self.check(origin, taken)
+        self.check(origin, parsed)
     }
 
     /// Parses and validates a value from a variable or flag. Lists are comma-separated.
     pub(super) fn take_text(&self, origin: &Origin, text: &str) -> Result<Value, ConfigError> {
         let given = || format!("{text:?}");
-        let taken = match self.kind {
+        let parsed = match self.kind {
             Kind::Bool => Value::Bool(
                 text.parse()
                     .map_err(|_| self.wrong_type(origin, &given()))?,
@@ -139,7 +139,7 @@ impl Key {
             ),
             _ => Value::Text(text.to_owned()),
         };
-        self.check(origin, taken)
+        self.check(origin, parsed)
     }
 
     /// Returns `value` if it is valid for this key.

@@ -32,7 +32,7 @@ pub enum IdentityError {
     /// The file does not contain 64 hexadecimal digits.
     #[error("key file {path} is damaged: it must contain 64 hexadecimal digits; {RESTORE_ADVICE}")]
     Damaged { path: PathBuf },
-    /// A node that has run before lacks a key. With a new one, it would be another node.
+    /// A node that has run before lacks a key. Creating a new key would change the node's identity.
     #[error("key file {path} is missing; {RESTORE_ADVICE}")]
     Missing { path: PathBuf },
     /// Other users can access the key files.

@@ -37,13 +37,13 @@ pub enum Table {
 }
 
 impl Table {
-    /// Returns the form that a key has on disk.
+    /// Returns the key as it is stored on disk: prefixed with the table's number.
     pub(crate) fn key(self, key: &[u8]) -> Vec<u8> {
         [&[self as u8], key].concat()
     }
 }
 
-/// Changes that take effect together, in their order.
+/// Changes that are applied atomically, in the order in which they were added.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// Each key on disk, with its new value or `None` to delete it.

@@ -13,8 +13,8 @@ use super::error::{Damage, StoreError};
 
 /// The directory of the database, in the data directory.
 pub const DIR: &str = "store";
-/// The store's count of synced writes. It is beside [`DIR`], so that it also shows the loss of that
-/// directory.
+/// The mark file, which holds the number of synced batches. It is beside [`DIR`] and not in it, so
+/// that the loss of that whole directory is detected too.
 pub const MARK_FILE: &str = "store.synced";
 /// The value of the mark during a repair. No database has that many batches, so an interrupted
 /// repair is repeated.
@@ -34,7 +34,7 @@ pub(crate) const ROOM_MIB: u64 = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Epoch(u64);
 
-/// What an intact database says about itself.
+/// The metadata of an intact database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Description {
     pub(crate) epoch: Epoch,
@@ -67,8 +67,8 @@ pub(crate) fn options() -> Result<Options, rocksdb::Error> {
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_compression_type(DBCompressionType::Lz4);
 
-    // All table files stay open, so a reader in another process keeps those that a compaction
-    // deletes.
+    // Keep all table files open, so that a reader in another process can still read files that a
+    // compaction has deleted.
     options.set_max_open_files(-1);
     options.set_max_file_opening_threads(1);
     // One thread flushes and one compacts. All databases of the process share them.
@@ -82,8 +82,8 @@ pub(crate) fn options() -> Result<Options, rocksdb::Error> {
     Ok(options)
 }
 
-/// Opens or creates the database for writing. RocksDB deletes the files that it does not know, so
-/// [`verify`] comes first.
+/// Opens or creates the database for writing. Call [`verify`] first, because opening makes RocksDB
+/// delete the files that its manifest does not list.
 pub(crate) fn open(path: &Path) -> Result<DB, StoreError> {
     options()
         .and_then(|options| DB::open(&options, path))
@@ -100,8 +100,8 @@ pub(crate) fn open_read_only(path: &Path) -> Result<DB, StoreError> {
 pub(crate) fn verify(path: &Path, access: Access) -> Result<Option<(DB, Description)>, StoreError> {
     let damaged = |damage| StoreError::damaged(path, damage);
     let failed = |error| StoreError::recovery(path, error);
-    // A node that is running raises the mark after the database, so they are read in the opposite
-    // order.
+    // Read the mark before the database. A running node writes them in the opposite order, so the
+    // mark is then never ahead of the data.
     let synced = mark(path).read().map_err(failed)?;
     if synced == REPAIRING {
         return Err(damaged(Damage::InterruptedRepair));
@@ -157,8 +157,8 @@ pub(crate) fn begin_epoch(db: &DB) -> Result<Description, StoreError> {
     let epoch = getrandom::u64()
         .map_err(|error| StoreError::file(path, io::Error::other(error.to_string())))?;
 
-    // The numbers continue. Otherwise the old tally would satisfy the new mark if the whole new
-    // epoch were lost.
+    // Continue the batch numbers instead of restarting them. Otherwise, if all writes of the new
+    // epoch were lost, the old tally would still reach the new mark and hide the loss.
     let earlier = match read_tally(db) {
         Err(StoreError::Damaged { .. }) => Tally::default(),
         tally => tally?,

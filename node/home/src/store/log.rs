@@ -12,7 +12,7 @@ use super::store::{Scan, Store, successor};
 
 const NUMBER_BYTES: usize = size_of::<u64>();
 
-/// The end of a log, at which its only writer appends.
+/// A position at the end of a log. The log's only writer appends there.
 #[derive(Clone, Debug)]
 pub struct Log {
     store: Store,
@@ -69,7 +69,7 @@ impl Log {
         Ok(ids)
     }
 
-    /// Returns the number of records before this end.
+    /// Returns the number of records before this position.
     pub const fn records(&self) -> u64 {
         self.records
     }
@@ -84,7 +84,7 @@ impl Log {
         &self.store
     }
 
-    /// Returns a reader of the records after this end.
+    /// Returns a reader of the records after this position.
     pub fn read(&self) -> LogReader {
         LogReader {
             log: self.clone(),
@@ -103,7 +103,8 @@ impl Log {
         Ok(())
     }
 
-    /// Adds records to a batch, and returns the end that the log has once that batch is written.
+    /// Adds records to a batch, and returns the log's new end. Use that end only after the batch
+    /// has been written.
     pub fn stage<T: Serialize>(
         &self,
         batch: &mut Batch,
@@ -201,7 +202,7 @@ impl LogReader {
         std::iter::from_fn(|| self.next_record().transpose()).collect()
     }
 
-    /// Returns the error for a last record that the caller cannot accept in its place.
+    /// Returns the error for the case that the last record read is not valid at its position.
     pub const fn misplaced(&self) -> StoreError {
         StoreError::MisplacedRecord {
             number: self.log.records.saturating_sub(1),

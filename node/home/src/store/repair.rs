@@ -52,8 +52,8 @@ fn salvage(path: &Path) -> Result<Option<DB>, StoreError> {
         return Ok(None);
     }
 
-    // RocksDB's repair drops a whole table file for one bad block. This reader keeps that file
-    // open.
+    // RocksDB's repair drops a whole table file if one block is bad. Open a reader first, so that
+    // the rest of that file can still be copied afterwards.
     let original = database::open_read_only(path)
         .ok()
         .filter(|db| database::verify_checksums(db).is_err());
@@ -87,7 +87,8 @@ fn copy_readable(original: &DB, repaired: &DB) -> Result<(), rocksdb::Error> {
     Ok(())
 }
 
-/// Moves the files and not their directory, which may be a link or a mount point.
+/// Moves the database files into [`LOST_DIR`]. The directory itself stays, because it may be a link
+/// or a mount point.
 fn set_aside(path: &Path) -> Result<(), StoreError> {
     let lost = path.join(LOST_DIR);
     fs::create_dir_all(&lost).map_err(|error| StoreError::file(&lost, error))?;

@@ -25,8 +25,8 @@ const PAGE_BYTES: usize = 1 << 20;
 /// Minimum time between two attempts to reopen the database, because each one replays the
 /// write-ahead log.
 const REOPEN_INTERVAL_US: u64 = 1_000_000;
-/// A reader in another process fails if the node replaces a file at that moment, so it tries this
-/// often.
+/// The number of attempts to open the store from another process. An attempt fails if the node
+/// replaces a file at that moment.
 const READ_ATTEMPTS: usize = 10;
 
 /// A key and its value.
@@ -42,11 +42,11 @@ pub struct Store(Arc<Shared>);
 struct Shared {
     path: PathBuf,
     epoch: Epoch,
-    /// The number of durable batches. It is locked during a sync, so the callers that wait share
-    /// the next one.
+    /// The number of durable batches. It stays locked during a sync, so all callers that wait for
+    /// the lock can share the next sync.
     synced: Mutex<u64>,
     writer: Mutex<Writer>,
-    /// `None` if the database could not be reopened. Each read then opens it for itself.
+    /// `None` if the database could not be reopened. Each read then opens its own read-only handle.
     db: RwLock<Option<DB>>,
 }
 
@@ -63,8 +63,8 @@ enum Health {
         error: rocksdb::Error,
         reopen_at_us: u64,
     },
-    /// The reopened database differs from what was written. Only a restart brings the node's memory
-    /// in line with it.
+    /// The reopened database differs from what was written. The node must restart, because its
+    /// state in memory no longer matches the database.
     Damaged(Damage),
     ReadOnly,
 }
@@ -246,8 +246,8 @@ impl Store {
         copy.0.read(DB::flush)
     }
 
-    /// Reads the first entries from the key `from` on that start with `prefix`. All keys have their
-    /// form on disk.
+    /// Reads one page of the entries that start with `prefix`, beginning at the key `from`. All
+    /// keys include the table byte.
     fn page(
         &self,
         prefix: &[u8],
@@ -332,6 +332,7 @@ impl Shared {
         }
     }
 
+    /// Logs a write error, and refuses further writes until the database is reopened.
     fn fail(&self, writer: &mut Writer, error: rocksdb::Error) -> StoreError {
         tracing::warn!(rate_limited = true, %error, "cannot write to the store");
         if matches!(writer.health, Health::Writable) {
@@ -343,8 +344,8 @@ impl Shared {
         StoreError::database(&self.path, error)
     }
 
-    /// Closes and opens the database, which must then have exactly these `batches`. The bindings
-    /// offer no other way to clear an error.
+    /// Closes and reopens the database, and checks that it has exactly `batches` batches. The
+    /// RocksDB bindings offer no other way to clear a write error.
     fn reopen(&self, batches: u64) -> Health {
         let mut db = self.db.write();
         *db = None;

@@ -152,8 +152,8 @@ pub struct Tokens {
     store: Store,
     owner: TokenId,
     spenders: Arc<Mutex<Spenders>>,
-    /// Serialises the changes of `spenders`. Every request reads those, so their own lock is not
-    /// held during a write.
+    /// Serialises changes to `spenders`. A separate lock lets requests read `spenders` while a
+    /// change is written to disk.
     changing: Arc<Mutex<()>>,
     logins: Arc<Mutex<Logins>>,
 }
@@ -181,7 +181,8 @@ pub fn id_of(token: &str) -> TokenId {
     Hash::of(token.as_bytes())
 }
 
-/// No secret has this id. A member whose token is revoked and added again finds its earlier tasks.
+/// Returns the id of a member's token, which has no secret. The id is stable, so a member whose
+/// token is revoked and added again still finds its earlier tasks.
 fn id_of_member(member: NodeId) -> TokenId {
     Hash::derive("mesh30k member token v1", &[&member.0.to_le_bytes()])
 }
@@ -189,14 +190,14 @@ fn id_of_member(member: NodeId) -> TokenId {
 /// Returns the amount that a token will have spent after a charge of `wanted`.
 fn spent_after(row: &TokenRow, wanted: Uftns) -> Result<Uftns, TokenError> {
     let left = Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
-    row.spent_uftns
-        .checked_add(wanted)
-        .filter(|_| wanted <= left)
-        .ok_or(TokenError::Limit {
+    match row.spent_uftns.checked_add(wanted) {
+        Some(spent) if wanted <= left => Ok(spent),
+        _ => Err(TokenError::Limit {
             name: row.name,
             wanted,
             left,
-        })
+        }),
+    }
 }
 
 /// Reads what the spending tokens in `folder` may do, while the node is stopped.
@@ -267,7 +268,8 @@ impl Tokens {
     /// Returns whether `token` is a login token that has not expired.
     pub fn is_login(&self, token: &str, now: TimeMs) -> bool {
         let id = id_of(token);
-        // A login that a wrong clock has postdated would stay valid for too long.
+        // Also reject an expiry far in the future. Such a login was created while the clock was
+        // ahead, and would stay valid for too long.
         self.logins.lock().iter().any(|(login, expires)| {
             *login == id && (1..=2 * LOGIN_MS).contains(&expires.since_ms(now))
         })
@@ -359,7 +361,7 @@ impl Tokens {
             None => fresh().map(|token| (id_of(&token), token))?,
         };
         self.change(|spenders| {
-            if spenders.values().any(|it| it.grant.name == name) {
+            if spenders.values().any(|spender| spender.grant.name == name) {
                 return Err(TokenError::Taken(name));
             }
             if name.member().is_some() {
@@ -394,7 +396,7 @@ impl Tokens {
         self.change(|spenders| {
             if spenders
                 .iter()
-                .any(|(other, it)| it.grant.name == name && *other != id)
+                .any(|(other, spender)| spender.grant.name == name && *other != id)
             {
                 return Err(TokenError::Taken(name));
             }
@@ -422,7 +424,8 @@ impl Tokens {
         })
     }
 
-    /// The store may still have the spending of a revoked token with the same id.
+    /// Deletes the stored spending for `id`, which may be left over from a revoked token with the
+    /// same id.
     fn forget_spending(&self, id: TokenId) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         batch.delete(Table::Spending, &id.0);
@@ -440,7 +443,7 @@ impl Tokens {
         self.change(|spenders| {
             let (id, spender) = spenders
                 .iter_mut()
-                .find(|(_, it)| it.grant.name == name)
+                .find(|(_, spender)| spender.grant.name == name)
                 .ok_or(TokenError::Unknown)?;
             if name.member().is_some() || *id == Self::of_agent(name) {
                 return Err(TokenError::NoSecret(name));
@@ -459,7 +462,7 @@ impl Tokens {
         self.change(|spenders| {
             let id = *spenders
                 .iter()
-                .find(|(_, it)| it.grant.name == name)
+                .find(|(_, spender)| spender.grant.name == name)
                 .ok_or(TokenError::Unknown)?
                 .0;
             spenders.remove(&id);
@@ -507,9 +510,9 @@ impl Tokens {
         Ok(self.store.sync()?)
     }
 
-    /// Like [`Self::charge`], but atomically with the `batch` that stores the task. Remembers the
-    /// task, so that it is refunded exactly once whenever the node crashes. The caller syncs the
-    /// store.
+    /// Like [`Self::charge`], but atomically with the `batch` that stores the task. Records the
+    /// advance under the task's id, so that it is refunded exactly once, even after a crash. The
+    /// caller syncs the store.
     ///
     /// # Errors
     /// As for [`Self::charge`]. The batch is then not written.
@@ -551,7 +554,7 @@ impl Tokens {
         mut batch: Batch,
         change: impl FnOnce(&mut Spender) -> Result<(), TokenError>,
     ) -> Result<(), TokenError> {
-        let _turn = self.changing.lock();
+        let _guard = self.changing.lock();
         let mut spender = self
             .spenders
             .lock()
@@ -571,7 +574,7 @@ impl Tokens {
         &self,
         change: impl FnOnce(&mut Spenders) -> Result<(), TokenError>,
     ) -> Result<(), TokenError> {
-        let _turn = self.changing.lock();
+        let _guard = self.changing.lock();
         let mut changed = self.spenders.lock().clone();
         change(&mut changed)?;
         private_file::save(&self.folder.join(FILE), &changed)?;

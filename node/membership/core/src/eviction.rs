@@ -1,7 +1,7 @@
 //! Eviction of temporary members that have vanished without leaving.
 //!
-//! The ledger's leader counts only the absence that it has watched without a break. After a sleep,
-//! a clock step or a change of leader, the count starts again, so that working members have time to
+//! The ledger's leader counts only the absence that it has observed continuously. After a sleep, a
+//! clock step or a change of leader, the count starts again, so that working members have time to
 //! reconnect.
 
 use std::collections::BTreeMap;
@@ -12,10 +12,10 @@ use crate::seating::Candidate;
 
 /// Absence after which a temporary member is removed.
 pub const EVICT_AFTER_MS: u64 = 60_000;
-/// The same for a leader that was recently connected to no member, and may itself have lost its
-/// network.
+/// Longer eviction timeout, used if the leader was recently connected to no member. The leader
+/// itself may then have lost its network.
 pub const EVICT_ALONE_AFTER_MS: u64 = 300_000;
-/// A longer pause between two observations is a break.
+/// A longer pause between two observations resets all absence timers.
 const PAUSE_MS_MAX: u64 = 15_000;
 
 /// Tracks how long each temporary member has been absent.

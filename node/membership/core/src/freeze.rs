@@ -85,7 +85,10 @@ impl Pending {
     }
 
     fn freeze(&self) -> Option<FreezeRecord> {
-        let until = self.order.until.filter(|_| !self.is_barred)?;
+        if self.is_barred {
+            return None;
+        }
+        let until = self.order.until?;
         Some(FreezeRecord {
             scope: self.order.scope,
             by: Freezer::Operators,
@@ -174,7 +177,7 @@ impl ActiveFreezes {
     }
 
     /// Drops the pending freezes that a vote has overruled: their signers were replaced, or they
-    /// were received before the end of a voted thaw's bar. Otherwise operators could evade a vote
+    /// were received while a voted thaw barred new freezes. Otherwise operators could evade a vote
     /// with a command that is never recorded.
     pub fn drop_overruled(&mut self, operators: &Operators, bars: &[FreezeBar]) {
         self.pending

@@ -72,8 +72,8 @@ pub struct Impedance {
     #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub processing_p95_us: u64,
     pub load: QueueLoad,
-    /// 95th percentile of a subscriber's time to prepare for an event, or 0. It is no part of the
-    /// impedance.
+    /// 95th percentile of a subscriber's time to prepare for an event, or 0. It does not count
+    /// towards the impedance.
     #[borsh(serialize_with = "varint::write", deserialize_with = "varint::read")]
     pub prepare_p95_us: u32,
 }

@@ -33,7 +33,7 @@ pub struct WorkCounts {
     Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize,
 )]
 pub struct WorkTotals {
-    /// When the counts were zero.
+    /// The time at which counting started.
     pub since: MeshTimeUs,
     pub counts: WorkCounts,
 }

@@ -28,16 +28,17 @@ use crate::mesh_ledger::MeshLedger;
 
 /// Maximum interval between two reads of the validator set, in ms.
 const REFRESH_MS: u64 = 3_000;
-/// Number of hubs that an ordinary node may use as time sources. It replaces up to four that are
-/// down.
+/// Number of hubs that an ordinary node may use as time sources. Three are in use at a time, and
+/// the others replace those that are down.
 const HUB_SOURCES_MAX: usize = HUBS_KEPT + 3;
-/// A smaller step of the local clock may be an error of measurement, and is left to the exchanges.
+/// Smallest detected step of the local clock. A smaller change may be a measurement error, and the
+/// regular exchanges correct it.
 const STEP_MIN_US: u64 = 50_000;
 /// The node clock is plausible if it is this close to the last block or to mesh time: two idle
 /// block intervals.
 const PLAUSIBLE_MS: u64 = 10_000;
-/// Limits the wait for a plausible clock, because a member must also start while the validators are
-/// away.
+/// Maximum wait for a plausible clock, because a member must also start while the validators are
+/// offline.
 const PLAUSIBLE_TIMEOUT_MS: u64 = 5_000;
 const PLAUSIBLE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -75,7 +76,7 @@ impl ClockReading {
         wall_offset_us: None,
     };
 
-    /// Returns the same mesh time in terms of a local clock that may have been set.
+    /// Adjusts the reading for a step of the local clock, so that it yields the same mesh time.
     fn rebased(self, wall_offset_us: i64) -> Self {
         let Some(by_us) = self
             .wall_offset_us
@@ -144,9 +145,9 @@ impl MeshClock {
         self.reading.load().bound_us.is_finite()
     }
 
-    /// In a private mesh, waits a few seconds at most until mesh time has corrected a doubtful node
-    /// clock. Otherwise a member that boots with a fast clock would time out its stored tasks and
-    /// start its schedules early.
+    /// In a private mesh, waits up to a few seconds until the node clock agrees with mesh time or
+    /// the last block. Otherwise a member that boots with a fast clock would time out its stored
+    /// tasks and start its schedules early.
     pub async fn wait_until_plausible(&self, ledger: &dyn MeshLedger) {
         let deadline = monotonic().plus_ms(PLAUSIBLE_TIMEOUT_MS);
         while ledger.follows_mesh_time() && monotonic() < deadline {
@@ -219,12 +220,12 @@ impl MeshClock {
 pub(crate) async fn run(
     me: NodeId,
     ledger: &dyn MeshLedger,
-    post: &MeshTransport,
+    transport: &MeshTransport,
     stop: &CancellationToken,
 ) {
     let mut sources = TimeSources::new(me);
     let mut in_flight = FuturesUnordered::new();
-    let mut roles = post.roster().hubs().changes();
+    let mut roles = transport.roster().hubs().changes();
     let mut was_ordinary = false;
     let mut offset_us = wall_offset_us();
     let mut own_us = debounced_ahead_us();
@@ -237,9 +238,9 @@ pub(crate) async fn run(
             in_flight.clear();
         }
 
-        let is_ordinary = post.roster().hubs().is_ordinary();
-        // The other clocks may have been set together with this machine's, so do not wait for the
-        // next exchanges.
+        let is_ordinary = transport.roster().hubs().is_ordinary();
+        // If the system clock was stepped, the sources' clocks may have been stepped with it.
+        // Discard the old samples at once.
         let own_before_us = std::mem::replace(&mut own_us, debounced_ahead_us());
         let was_set = step_us(own_before_us, own_us).is_some();
 
@@ -250,7 +251,7 @@ pub(crate) async fn run(
         }
 
         let nodes = if is_ordinary {
-            Ok(hubs_of(me, post))
+            Ok(hubs_of(me, transport))
         } else {
             ledger.validators()
         };
@@ -269,13 +270,13 @@ pub(crate) async fn run(
             if ledger.follows_mesh_time() {
                 follow_mesh_time(offset_us.saturating_add(round_us(median.estimate.offset_us)));
             } else {
-                watch_certified_time(post.now().to_ms(), ledger.finals().borrow().time);
+                watch_certified_time(transport.now().to_ms(), ledger.finals().borrow().time);
             }
-            post.clock().set(median, offset_us);
+            transport.clock().set(median, offset_us);
         }
 
         for node in sources.take_due(now) {
-            in_flight.push(async move { (node, exchange(post, node, is_ordinary).await) });
+            in_flight.push(async move { (node, exchange(transport, node, is_ordinary).await) });
         }
 
         let gap_ms = sources
@@ -297,9 +298,9 @@ pub(crate) async fn run(
 
 /// Returns an ordinary node's time sources. Their order does not depend on connections or priority,
 /// so it is stable.
-fn hubs_of(me: NodeId, post: &MeshTransport) -> Vec<NodeId> {
-    let roster = post.roster().load();
-    let validators = post.roster().validators();
+fn hubs_of(me: NodeId, transport: &MeshTransport) -> Vec<NodeId> {
+    let roster = transport.roster().load();
+    let validators = transport.roster().validators();
     roster
         .hubs_of(me, &validators)
         .filter(|hub| *hub != me)
@@ -313,19 +314,20 @@ fn hubs_of(me: NodeId, post: &MeshTransport) -> Vec<NodeId> {
 /// `t4`), and the time source supplies the remote fields (`t2`, `t3`). The resulting offset is the
 /// source's clock minus the local clock.
 async fn exchange(
-    post: &MeshTransport,
+    transport: &MeshTransport,
     anchor: NodeId,
     is_hub: bool,
 ) -> Option<(Exchange, HubCorrection)> {
     let sent = TimeUs(wall_us());
-    let (stamps, offset) = if is_hub {
-        post.ask(anchor, GetMeshClock).await.ok()??
+    let response = if is_hub {
+        transport.ask(anchor, GetMeshClock).await
     } else {
-        (
-            post.ask(anchor, GetClock).await.ok()??,
-            MeshOffset::default(),
-        )
+        let stamps = transport.ask(anchor, GetClock).await;
+        stamps.map(|stamps| Some((stamps?, MeshOffset::default())))
     };
+    let (stamps, offset) = response
+        .inspect_err(|error| tracing::debug!(%error, "clock exchange failed"))
+        .ok()??;
 
     let exchange = Exchange {
         t1: sent,

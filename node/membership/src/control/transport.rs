@@ -168,7 +168,7 @@ impl MeshTransport {
             .load()
             .nodes
             .get(&node)
-            .map(|known| known.record.host_key)
+            .map(|node| node.record.host_key)
     }
 
     /// Returns whether `node` is this node or is currently connected.
@@ -268,13 +268,12 @@ impl MeshTransport {
         &self,
         bytes: &[u8],
     ) -> Result<T, DecodeError> {
-        let envelope = self.checked(bytes)?;
+        let envelope = self.open_envelope(bytes)?;
         Ok(decode(&envelope.body, MAX_BODY_BYTES)?)
     }
 
-    /// Decodes a request or a notice in an envelope. If its body is malformed, or a later
-    /// version has added it, the sender has its answer, and the result is `None`. See
-    /// [`Inbound::decode`].
+    /// Decodes a request or a notice in an envelope. If the body is malformed or has a type from a
+    /// later version, refuses the request and returns `None`. See [`Inbound::decode`].
     pub fn decode_inbound<T: BorshDeserialize + BorshSerialize>(
         &self,
         inbound: &mut Inbound,
@@ -290,8 +289,8 @@ impl MeshTransport {
     ///
     /// A message that is too large for gossip is dropped. Subscribers detect the gap and fetch the
     /// data.
-    pub(crate) fn publish(&self, topic: &str, word: &SectorGossip) {
-        let envelope = self.envelope(encode(word), GOSSIP_TTL_US);
+    pub(crate) fn publish(&self, topic: &str, gossip: &SectorGossip) {
+        let envelope = self.envelope(encode(gossip), GOSSIP_TTL_US);
         let signed = envelope.sign(Domain::Summary, &self.0.context, &self.key());
         match signed.encode() {
             Ok(bytes) if bytes.len() <= MAX_GOSSIP_BYTES => self.publish_bytes(topic, bytes),
@@ -313,12 +312,12 @@ impl MeshTransport {
         &self,
         bytes: &[u8],
     ) -> Result<(SectorGossip, PublicKey), DecodeError> {
-        let envelope = self.checked(bytes)?;
+        let envelope = self.open_envelope(bytes)?;
         let signer = envelope.signer(Domain::Summary, &self.0.context)?;
         Ok((decode(&envelope.body, MAX_BODY_BYTES)?, signer))
     }
 
-    fn checked(&self, bytes: &[u8]) -> Result<Envelope, WireError> {
+    fn open_envelope(&self, bytes: &[u8]) -> Result<Envelope, WireError> {
         self.0.sealer.lock().open(self.now(), bytes)
     }
 
@@ -339,7 +338,7 @@ impl Framing for MeshTransport {
     }
 
     fn unframe(&self, response: Bytes) -> Result<Bytes, RequestError> {
-        match self.checked(&response) {
+        match self.open_envelope(&response) {
             Ok(envelope) => Ok(envelope.body.into()),
             Err(error) => Err(RequestError::Malformed {
                 reason: error.to_string(),

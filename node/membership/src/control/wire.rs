@@ -22,7 +22,8 @@ use mesh30k_types::time::TimeUs;
 pub(crate) const FEED_LONG_POLL: Duration = Duration::from_millis(3_500);
 /// Maximum time for which a hub holds a poll of its bulletin.
 pub(crate) const BULLETIN_LONG_POLL: Duration = Duration::from_secs(15);
-/// The service time of a witness. It covers the timeout of its own ping to a distant host.
+/// Time that a witness gets to answer a probe request. It covers the timeout of the witness's own
+/// ping to a distant host.
 const WITNESS_TIME: Duration = Duration::from_secs(6);
 
 /// A one-way message on the "control" lane.
@@ -71,9 +72,9 @@ requests! {
     /// A message on the "control" lane.
     pub enum ControlMessage on lanes::CONTROL {
         Notice(ControlNotice);
-        /// Requests the time on the responder's debounced system clock. Only validators tell it.
+        /// Requests the time on the responder's debounced system clock. Only validators answer.
         GetClock -> Option<ClockStamps>;
-        /// Requests the responder's mesh time. Only synchronised hubs and validators tell it.
+        /// Requests the responder's mesh time. Only synchronised hubs and validators answer.
         GetMeshClock -> Option<(ClockStamps, MeshOffset)>;
         /// Requests a sector's current coordinator.
         WhoLeads { sector: SectorId } -> Option<CoordinatorClaim>;
@@ -82,7 +83,7 @@ requests! {
         GetDelta { sector: SectorId, after: FencingToken } -> Option<DeltaPage>;
         /// Asks for a sign of life.
         Ping -> ();
-        /// Asks whether a host answers the recipient's ping. Only its sector's voters are told.
+        /// Asks the recipient to ping a host. Only voters of the host's sector get a result.
         ProbeHost { host: NodeId } -> Option<bool>, within WITNESS_TIME;
         /// Sends the requester's breaker commands, and requests the recipient's.
         BreakerOrders { orders: Vec<SignedCommand<BreakerCommand>> }
@@ -109,8 +110,8 @@ requests! {
         /// Long-polls for a health bulletin with another hash than `known`.
         PollHealth { known: Option<Hash> } -> Option<Box<HealthBulletin>>,
             within BULLETIN_LONG_POLL.saturating_add(MEMORY_TIME);
-        /// Requests what the recipient's next heartbeat would say. Only the members of a private
-        /// mesh tell it.
+        /// Requests the agent reports of the recipient's next heartbeat. Only members of a private
+        /// mesh answer.
         GetReports -> Vec<AgentReport>;
     }
 }

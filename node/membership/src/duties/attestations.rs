@@ -25,7 +25,7 @@ pub(super) const LATE_JITTER_MS: u64 = 60_000;
 /// The ledger and sector state needed to schedule an attestation.
 pub(super) trait AttestationView {
     /// Returns the attestations for a sector and period.
-    fn words(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord>;
+    fn attestations(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord>;
     /// Returns the sector's hosts and agentless voters that count as absent.
     fn away(&self, sector: SectorId) -> BTreeSet<NodeId>;
     /// Returns whether the node can pay the fee for the attestation `anchor`.
@@ -45,7 +45,7 @@ struct AttestationDuty {
 #[derive(Debug)]
 pub(super) struct AttestationScheduler {
     me: NodeId,
-    words: BTreeMap<SectorId, Option<AttestationDuty>>,
+    duties: BTreeMap<SectorId, Option<AttestationDuty>>,
     last_done: BTreeMap<SectorId, TimeMs>,
 }
 
@@ -53,7 +53,7 @@ impl AttestationScheduler {
     pub(super) const fn new(me: NodeId) -> Self {
         Self {
             me,
-            words: BTreeMap::new(),
+            duties: BTreeMap::new(),
             last_done: BTreeMap::new(),
         }
     }
@@ -72,30 +72,37 @@ impl AttestationScheduler {
         sealed: &BTreeMap<SectorId, Option<PeriodDigest>>,
         view: &dyn AttestationView,
     ) -> Vec<AttestSector> {
-        self.words.retain(|sector, _| sealed.contains_key(sector));
+        self.duties.retain(|sector, _| sealed.contains_key(sector));
         self.last_done
             .retain(|sector, _| sealed.contains_key(sector));
 
         let mut due = Vec::new();
-        for (sector, seal) in sealed {
+        for (sector, digest) in sealed {
             // A new period replaces the duty of the previous one.
-            let fresh = seal.filter(|seal| Some(seal.period) == Self::period(now));
-            let kept = self.words.entry(*sector).or_default();
-            if kept.as_ref().map(|word| word.anchor.period) != fresh.map(|seal| seal.period) {
+            let fresh = digest.filter(|digest| Some(digest.period) == Self::period(now));
+            let slot = self.duties.entry(*sector).or_default();
+            if slot.as_ref().map(|duty| duty.anchor.period) != fresh.map(|digest| digest.period) {
                 let me = self.me;
-                *kept = fresh.map(|seal| {
-                    AttestationDuty::new(*sector, seal, first_try(me, *sector, seal.period, now))
+                *slot = fresh.map(|digest| {
+                    AttestationDuty::new(
+                        *sector,
+                        digest,
+                        first_try(me, *sector, digest.period, now),
+                    )
                 });
             }
 
-            let Some(word) = kept else { continue };
-            if word.settle(self.me, now, view) {
+            let Some(duty) = slot else { continue };
+            if duty.sync_with_ledger(self.me, now, view) {
                 self.last_done.insert(*sector, now);
             }
-            if word.progress.tries_now(now, || view.can_pay(&word.anchor)) {
+            if duty
+                .progress
+                .begin_attempt_if_due(now, || view.can_pay(&duty.anchor))
+            {
                 due.push(AttestSector {
                     away: view.away(*sector),
-                    ..word.anchor.clone()
+                    ..duty.anchor.clone()
                 });
             }
         }
@@ -104,43 +111,43 @@ impl AttestationScheduler {
 
     /// Counts the sectors in which the majority attestation differs from this node's digest.
     pub(super) fn disagreements(&self) -> usize {
-        self.words
+        self.duties
             .values()
             .flatten()
-            .filter(|word| word.disagrees())
+            .filter(|duty| duty.disagrees())
             .count()
     }
 
     /// Returns one status row per sector.
     pub(super) fn rows(&self) -> Vec<DutyRow> {
-        let row = |(sector, word): (&SectorId, &Option<AttestationDuty>)| {
-            let progress = word.as_ref().map(|word| word.progress);
+        let row = |(sector, duty): (&SectorId, &Option<AttestationDuty>)| {
+            let progress = duty.as_ref().map(|duty| duty.progress);
             DutyRow {
                 duty: Duty::Attestation,
                 subject: format!("sector {sector}"),
                 state: progress.map_or(DutyState::Idle, |progress| progress.state),
                 last_done: self.last_done.get(sector).copied(),
                 next_at: progress.and_then(|progress| progress.next_at()),
-                note: word.as_ref().map_or_else(
+                note: duty.as_ref().map_or_else(
                     || "the sector has no digest for the last day yet".to_owned(),
                     AttestationDuty::note,
                 ),
             }
         };
 
-        self.words.iter().map(row).collect()
+        self.duties.iter().map(row).collect()
     }
 }
 
 impl AttestationDuty {
-    const fn new(sector: SectorId, seal: PeriodDigest, first_try: TimeMs) -> Self {
+    const fn new(sector: SectorId, digest: PeriodDigest, first_try: TimeMs) -> Self {
         let heads = SectorDigests {
-            registry_root: seal.root,
-            conflicts_head: seal.conflicts_head,
+            registry_root: digest.root,
+            conflicts_head: digest.conflicts_head,
         };
         let anchor = AttestSector {
             sector,
-            period: seal.period,
+            period: digest.period,
             heads,
             away: BTreeSet::new(),
         };
@@ -154,13 +161,13 @@ impl AttestationDuty {
 
     /// Updates the status from the ledger. Returns `true` when this node's submitted attestation
     /// first appears there.
-    fn settle(&mut self, me: NodeId, now: TimeMs, view: &dyn AttestationView) -> bool {
+    fn sync_with_ledger(&mut self, me: NodeId, now: TimeMs, view: &dyn AttestationView) -> bool {
         if self.own_attestation.is_some() && self.anchored.is_some() {
             return false;
         }
 
         let record = view
-            .words(self.anchor.period, self.anchor.sector)
+            .attestations(self.anchor.period, self.anchor.sector)
             .unwrap_or_default();
         self.anchored = record.anchored;
         let before = self.own_attestation;

@@ -18,8 +18,8 @@ use super::retry::RetryState;
 
 /// Delay after the end of a measurement, so that its last events finish and block time catches up.
 const SETTLE_MS: u64 = 2_000;
-/// Number of attempts that wait for every coordinator's counts. The next attempt, after 90 s,
-/// reports without them.
+/// Number of attempts that require the counts of every coordinator. The next attempt, after 90 s,
+/// reports whatever counts are available.
 const PATIENT_TRIES: u32 = 2;
 
 #[derive(Debug)]
@@ -111,7 +111,9 @@ impl CanaryScheduler {
                     },
                 };
                 if !duty.coordinators.is_empty()
-                    && duty.progress.tries_now(now, || can_pay(any_report))
+                    && duty
+                        .progress
+                        .begin_attempt_if_due(now, || can_pay(any_report))
                 {
                     let sources = duty.coordinators.iter().copied().chain([self.me]).collect();
                     let metric = record.canary.metric;

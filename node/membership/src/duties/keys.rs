@@ -27,14 +27,14 @@ pub(super) struct LedgerKeys {
 /// Tracks the rollout of the newest key generation.
 #[derive(Debug, Default)]
 pub(super) struct KeyRotationScheduler {
-    newest: Option<Newest>,
+    newest: Option<Rollout>,
     /// The ledger's host key, if it is missing from the local key files. Set after a replacement
     /// generation has been created.
     lost_key: Option<PublicKey>,
 }
 
 #[derive(Debug)]
-struct Newest {
+struct Rollout {
     number: u32,
     made_at: TimeMs,
     host: PublicKey,
@@ -43,7 +43,7 @@ struct Newest {
     progress: RetryState,
 }
 
-impl Newest {
+impl Rollout {
     fn of(generation: &Generation, now: TimeMs) -> Self {
         Self {
             number: generation.number(),
@@ -87,14 +87,14 @@ impl KeyRotationScheduler {
         if !is_known {
             return self.lost_key != Some(hosted.host);
         }
-        let is_old = |newest: &Newest| {
+        let is_old = |newest: &Rollout| {
             newest.missing == 0 && now.0.abs_diff(newest.made_at.0) >= LIFETIME_MS
         };
         self.newest.as_ref().is_some_and(is_old)
     }
 
     /// Records that a new generation was created to replace a lost host key.
-    pub(super) const fn answered(&mut self, hosted: &LedgerKeys) {
+    pub(super) const fn on_lost_key_replaced(&mut self, hosted: &LedgerKeys) {
         self.lost_key = Some(hosted.host);
     }
 
@@ -106,13 +106,13 @@ impl KeyRotationScheduler {
         hosted: &LedgerKeys,
         can_pay: impl FnOnce(&RotateKey) -> bool,
     ) -> Vec<RotateKey> {
-        let kept = self
+        let current = self
             .newest
             .take()
             .filter(|newest| newest.number == generation.number());
         let newest = self
             .newest
-            .insert(kept.unwrap_or_else(|| Newest::of(generation, now)));
+            .insert(current.unwrap_or_else(|| Rollout::of(generation, now)));
 
         for index in newest.agents.len()..hosted.agents.len() {
             newest.agents.push(
@@ -133,7 +133,7 @@ impl KeyRotationScheduler {
             newest.progress = RetryState::waiting(now);
             return Vec::new();
         };
-        if !newest.progress.tries_now(now, || can_pay(first)) {
+        if !newest.progress.begin_attempt_if_due(now, || can_pay(first)) {
             return Vec::new();
         }
         missing.truncate(BATCH_MAX);

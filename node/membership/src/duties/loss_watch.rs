@@ -33,7 +33,7 @@ impl LossWatch {
         delay_ms: u64,
         missing: impl IntoIterator<Item = NodeId>,
     ) {
-        // At a start or after a pause, forget what is known and use a longer delay.
+        // At start-up or after a pause, discard the recorded deadlines and use a longer delay.
         let is_running = self
             .observed
             .replace(now)

@@ -46,8 +46,8 @@ pub(super) async fn run(parts: &DutyParts) {
 
 fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLostSector> {
     let status = parts.ledger.health().chain_status();
-    let post = parts.sectors.post();
-    if !status.is_validator || post.control().is_membership_closed() || is_cut_off(parts) {
+    let transport = parts.sectors.post();
+    if !status.is_validator || transport.control().is_membership_closed() || is_cut_off(parts) {
         *watch = LossWatch::default();
         return Vec::new();
     }
@@ -59,7 +59,11 @@ fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLos
         .values()
         .flat_map(|sector| &sector.voters)
         .copied();
-    watch.observe(now, delay_ms, voters.filter(|voter| !post.reaches(*voter)));
+    watch.observe(
+        now,
+        delay_ms,
+        voters.filter(|voter| !transport.reaches(*voter)),
+    );
 
     // A validator that is behind or cannot make blocks keeps watching, but does not report.
     let is_behind = status.ordered_height.0.saturating_sub(status.tip.height.0) > LAG_MAX_BLOCKS;
@@ -77,7 +81,7 @@ fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLos
 
 /// Returns whether this validator has no peers, or reaches no majority of the validators.
 fn is_cut_off(parts: &DutyParts) -> bool {
-    let post = parts.sectors.post();
+    let transport = parts.sectors.post();
     let Ok(validators) = parts
         .ledger
         .reader()
@@ -88,7 +92,7 @@ fn is_cut_off(parts: &DutyParts) -> bool {
     let reached = validators
         .0
         .iter()
-        .filter(|seat| post.reaches(seat.node))
+        .filter(|seat| transport.reaches(seat.node))
         .count();
-    reached <= validators.0.len() / 2 || post.control().peers().is_empty()
+    reached <= validators.0.len() / 2 || transport.control().peers().is_empty()
 }

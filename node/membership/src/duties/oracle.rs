@@ -98,8 +98,9 @@ impl OracleView {
     }
 }
 
-/// An oracle reports once in each clock hour, which fills the ledger's hourly history. It waits for
-/// the hour's own value, but only until half past, because some feeds lag.
+/// Returns whether a zone's report is due. An oracle reports once in each clock hour, which fills
+/// the ledger's hourly history. It waits for a reading from the current hour, but only until half
+/// past, because some feeds lag.
 fn is_report_due(now: TimeMs, reading_at: TimeMs, reported_at: Option<&TimeMs>) -> bool {
     let hour = TimeMs(now.0 - now.0 % HOUR_MS);
     reported_at
@@ -128,8 +129,8 @@ impl OracleScheduler {
         let wanted = view.wanted(now);
         self.view = view;
 
-        // New data does not reset the retry count, because every rejected attempt costs a fee. Time
-        // does.
+        // New data does not reset the retry count, because every rejected attempt costs a fee. An
+        // abandoned transaction starts again only after `FRESH_MS`.
         self.pending.retain(|subject, (began, retry)| {
             let may_restart =
                 retry.state == DutyState::Abandoned && now.since_ms(*began) >= FRESH_MS;
@@ -141,7 +142,7 @@ impl OracleScheduler {
                 .pending
                 .entry(*subject)
                 .or_insert((now, RetryState::waiting(now)));
-            retry.tries_now(now, || can_pay(op))
+            retry.begin_attempt_if_due(now, || can_pay(op))
         });
         due.map(|((duty, ..), op)| (duty, op)).collect()
     }

@@ -11,10 +11,10 @@ use mesh30k_runtime::shared_tick;
 use super::service::unreadable;
 use crate::private::can_vote;
 
-/// Short enough to answer well within a check.
+/// Polling interval. It must be much shorter than a readiness check.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Never returns.
+/// Answers each readiness check that awaits this node, if the node can vote. Never returns.
 pub(super) async fn run(ledger: &LedgerHandle) {
     let wallet = ledger.wallet();
     loop {

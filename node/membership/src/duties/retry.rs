@@ -30,7 +30,11 @@ impl RetryState {
     /// Returns whether to attempt the transaction now, and counts the attempt.
     ///
     /// If the account cannot pay the fee, no attempt is counted, because funds may arrive later.
-    pub(super) fn tries_now(&mut self, now: TimeMs, can_pay: impl FnOnce() -> bool) -> bool {
+    pub(super) fn begin_attempt_if_due(
+        &mut self,
+        now: TimeMs,
+        can_pay: impl FnOnce() -> bool,
+    ) -> bool {
         if !self.is_open() || now < self.next_at {
             return false;
         }
@@ -68,15 +72,15 @@ mod tests {
     fn retries_back_off_and_are_capped() {
         let mut progress = RetryState::waiting(NOW);
         assert!(
-            !progress.tries_now(TimeMs(NOW.0 - 1), || true),
+            !progress.begin_attempt_if_due(TimeMs(NOW.0 - 1), || true),
             "not due yet"
         );
         let mut pauses = Vec::new();
         for _ in 0..TRIES_MAX {
             let at = progress.next_at().unwrap();
-            assert!(progress.tries_now(at, || true));
+            assert!(progress.begin_attempt_if_due(at, || true));
             assert!(
-                !progress.tries_now(at.plus_ms(1), || true),
+                !progress.begin_attempt_if_due(at.plus_ms(1), || true),
                 "one attempt per backoff interval"
             );
             pauses.push(progress.next_at().unwrap().since_ms(at));
@@ -85,7 +89,7 @@ mod tests {
             pauses[..6],
             [30_000, 60_000, 120_000, 240_000, 480_000, 600_000]
         );
-        assert!(!progress.tries_now(NOW.plus_ms(u64::MAX / 2), || true));
+        assert!(!progress.begin_attempt_if_due(NOW.plus_ms(u64::MAX / 2), || true));
         assert_eq!(
             (progress.state, progress.next_at()),
             (DutyState::Abandoned, None)
@@ -95,18 +99,21 @@ mod tests {
     #[test]
     fn attempts_pause_until_funds_arrive() {
         let mut progress = RetryState::waiting(NOW);
-        assert!(!progress.tries_now(NOW, || false));
+        assert!(!progress.begin_attempt_if_due(NOW, || false));
         let later = NOW.plus_ms(RETRY_MAX_MS);
         assert_eq!(
             (progress.state, progress.tries, progress.next_at()),
             (DutyState::Unpaid, 0, Some(later))
         );
         assert!(
-            !progress.tries_now(later.plus_ms(0), || false)
-                && progress.tries_now(later.plus_ms(RETRY_MAX_MS), || true)
+            !progress.begin_attempt_if_due(later.plus_ms(0), || false)
+                && progress.begin_attempt_if_due(later.plus_ms(RETRY_MAX_MS), || true)
         );
         assert_eq!((progress.state, progress.tries), (DutyState::Pending, 1));
         progress.done();
-        assert!(progress.next_at().is_none() && !progress.tries_now(TimeMs(u64::MAX), || true));
+        assert!(
+            progress.next_at().is_none()
+                && !progress.begin_attempt_if_due(TimeMs(u64::MAX), || true)
+        );
     }
 }

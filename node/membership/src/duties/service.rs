@@ -181,18 +181,18 @@ impl Service {
     /// for a long time.
     fn check_co_voters(&mut self) {
         let roster = self.parts.sectors.post().roster().load();
-        let post = self.parts.sectors.post();
+        let transport = self.parts.sectors.post();
         let is_agentless = |node: &NodeId| {
             roster
                 .nodes
                 .get(node)
                 .is_some_and(|node| node.record.sector.is_none())
         };
-        let fellows = roster
+        let co_voters = roster
             .sectors_voted_in_by(self.parts.me)
             .flat_map(|sector| voters(&roster, sector))
             .copied();
-        let missing = fellows.filter(|node| is_agentless(node) && !post.reaches(*node));
+        let missing = co_voters.filter(|node| is_agentless(node) && !transport.reaches(*node));
 
         for peer in self
             .absences
@@ -201,7 +201,7 @@ impl Service {
             .filter_map(|node| roster.peer_of(node))
         {
             // If the command queue is full, the next iteration retries.
-            let _ = post.control().connect(peer);
+            let _ = transport.control().connect(peer);
         }
     }
 
@@ -283,7 +283,7 @@ impl Service {
     }
 
     /// Returns the key rotations to submit, after creating a new key generation if one is due.
-    fn rotations(&self, now: TimeMs, book: &mut KeyRotationScheduler) -> Vec<RotateKey> {
+    fn rotations(&self, now: TimeMs, scheduler: &mut KeyRotationScheduler) -> Vec<RotateKey> {
         let roster = self.parts.ledger.reader().roster();
         let keys = self.parts.identity.host_keys();
         let Some(node) = roster.nodes.get(&self.parts.me) else {
@@ -303,18 +303,18 @@ impl Service {
         // this node lacks.
         let newest = keys.reload().and_then(|()| {
             let is_known = keys.host(&hosted.host).is_some();
-            if !book.needs_new_generation(TimeMs(clock::system_ms()), &hosted, is_known) {
+            if !scheduler.needs_new_generation(TimeMs(clock::system_ms()), &hosted, is_known) {
                 return Ok(keys.newest());
             }
             let renewed = keys.renew()?;
             if !is_known {
-                book.answered(&hosted);
+                scheduler.on_lost_key_replaced(&hosted);
             }
             Ok(renewed)
         });
 
         match newest {
-            Ok(newest) => book.due(now, &newest, &hosted, |op| {
+            Ok(newest) => scheduler.due(now, &newest, &hosted, |op| {
                 self.parts
                     .ledger
                     .wallet()
@@ -415,12 +415,12 @@ struct View<'a> {
 }
 
 impl AttestationView for View<'_> {
-    fn words(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord> {
-        let found = self
+    fn attestations(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord> {
+        let record = self
             .ledger
             .reader()
             .read(|state| query::anchor(state, period, sector));
-        found.map_err(|error| unreadable(&error)).ok().flatten()
+        record.map_err(|error| unreadable(&error)).ok().flatten()
     }
 
     fn away(&self, sector: SectorId) -> BTreeSet<NodeId> {

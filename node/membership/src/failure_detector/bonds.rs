@@ -44,8 +44,8 @@ impl BondCache {
             .chain(self.bonds.keys().skip(first).take(REREAD_MAX))
             .copied()
             .collect();
-        for some in due.chunks(READ_MAX) {
-            self.bonds.extend(some.iter().copied().zip(read(some)?));
+        for chunk in due.chunks(READ_MAX) {
+            self.bonds.extend(chunk.iter().copied().zip(read(chunk)?));
         }
         self.next = first.saturating_add(REREAD_MAX);
         Ok(())

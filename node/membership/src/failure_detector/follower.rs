@@ -1,8 +1,8 @@
 //! An ordinary node's source of mesh health: long polling of its hubs' bulletins.
 //!
-//! The node polls one hub at a time. It accepts a change of the restrictions only if a second hub
-//! confirms it. It moves to the next hub every minute, also to the one outside its sector, so a hub
-//! cannot hide a change for longer.
+//! The node polls one hub at a time. It accepts a change of the mode or the breakers only if a
+//! second hub confirms it. It rotates through all its hubs, including the one outside its sector,
+//! once a minute each, so no hub can hide a change for longer than that.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,16 +56,16 @@ async fn poll(
     last: &mut BTreeMap<NodeId, HealthBulletin>,
 ) -> bool {
     let health = sectors.health();
-    let Some(first) = fetch(sectors.post(), hub, last.get(&hub).cloned(), true).await else {
+    let Some(polled) = fetch(sectors.post(), hub, last.get(&hub).cloned(), true).await else {
         return false;
     };
 
-    // A node that reaches only one hub has no second opinion.
+    // A node with only one hub cannot get a confirmation, so its quorum is 1.
     let current = health.state().followed.clone();
     let quorum = if others.is_empty() { 1 } else { 2 };
     let mut agreed = current.updated(
-        &[&first],
-        if first.restricts_like(&current) {
+        &[&polled],
+        if polled.restricts_like(&current) {
             1
         } else {
             quorum
@@ -73,59 +73,60 @@ async fn poll(
     );
 
     // One hub alone cannot change the restrictions, so ask the others until enough agree.
-    let mut seconds: Vec<(NodeId, HealthBulletin)> = Vec::new();
+    let mut confirmations: Vec<(NodeId, HealthBulletin)> = Vec::new();
     let mut asked = FuturesUnordered::new();
-    if !agreed.restricts_like(&first) {
+    if !agreed.restricts_like(&polled) {
         for &other in others {
             let known = last.get(&other).cloned();
             asked.push(async move { (other, fetch(sectors.post(), other, known, false).await) });
         }
     }
-    while !agreed.restricts_like(&first)
+    while !agreed.restricts_like(&polled)
         && let Some((other, answer)) = asked.next().await
     {
-        seconds.extend(answer.map(|bulletin| (other, bulletin)));
-        let reports: Vec<&HealthBulletin> = [&first]
+        confirmations.extend(answer.map(|bulletin| (other, bulletin)));
+        let reports: Vec<&HealthBulletin> = [&polled]
             .into_iter()
-            .chain(seconds.iter().map(|(_, it)| it))
+            .chain(confirmations.iter().map(|(_, bulletin)| bulletin))
             .collect();
         agreed = current.updated(&reports, quorum);
     }
     drop(asked);
 
-    let is_confirmed = agreed.restricts_like(&first);
+    let is_confirmed = agreed.restricts_like(&polled);
     if !is_confirmed {
         tracing::debug!(%hub, "no second hub confirmed a change of mode or breakers; changing hub");
     }
 
     health.follow(agreed);
-    if first.orders != health.orders_digest() {
+    if polled.orders != health.orders_digest() {
         exchange_commands(sectors, hub).await;
     }
-    sectors.coordinators().learn_from(hub, &first.terms).await;
+    sectors.coordinators().learn_from(hub, &polled.terms).await;
 
-    // An unconfirmed hub is followed by the next one, which answers as soon as it sees the same
-    // change.
-    last.extend(seconds);
-    last.insert(hub, first);
+    // If the change was not confirmed, the caller moves to the next hub. That hub's long poll
+    // returns as soon as it sees the same change.
+    last.extend(confirmations);
+    last.insert(hub, polled);
     is_confirmed
 }
 
 /// Returns a hub's current bulletin. With `waits`, the hub holds the request while its bulletin
 /// equals `known`.
 async fn fetch(
-    post: &MeshTransport,
+    transport: &MeshTransport,
     hub: NodeId,
     known: Option<HealthBulletin>,
     waits: bool,
 ) -> Option<HealthBulletin> {
     let hash = known.as_ref().map(HealthBulletin::hash);
     let changed = if waits && known.is_some() {
-        post.ask(hub, PollHealth { known: hash }).await
+        transport.ask(hub, PollHealth { known: hash }).await
     } else {
-        post.ask(hub, GetHealth { known: hash }).await
+        transport.ask(hub, GetHealth { known: hash }).await
     };
     changed
+        .inspect_err(|error| tracing::debug!(%hub, %error, "cannot fetch the health bulletin"))
         .ok()?
         .map(|it| *it)
         .or(known)

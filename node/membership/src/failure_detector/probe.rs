@@ -15,13 +15,13 @@ use crate::sectors::voters;
 /// Delay before each direct probe, plus up to 100 % jitter. Three consecutive failures rule out a
 /// transient fault.
 const PAUSES_MS: [u64; 3] = [0, 100, 200];
-/// The time that a host has for a ping, besides the round trip. It is doubled in a degraded mesh,
-/// where the surviving nodes are busier.
+/// Time that a host gets to answer a ping, in addition to the round trip. It is doubled in a
+/// degraded mesh, where the surviving nodes are busier.
 const PING_TIME: Duration = Duration::from_millis(750);
 
 /// Probes a host. `witnesses` lists the candidates for indirect probes in order of preference.
 pub(super) async fn probe(
-    post: &MeshTransport,
+    transport: &MeshTransport,
     health: &HealthHandle,
     host: NodeId,
     witnesses: &[NodeId],
@@ -29,7 +29,7 @@ pub(super) async fn probe(
     for pause_ms in PAUSES_MS {
         let jitter_ms = getrandom::u64().unwrap_or(0) % (pause_ms + 1);
         tokio::time::sleep(Duration::from_millis(pause_ms + jitter_ms)).await;
-        if ping(post, health, host).await {
+        if ping(transport, health, host).await {
             return ProbeOutcome::Answers;
         }
     }
@@ -38,10 +38,10 @@ pub(super) async fn probe(
     let asked: Vec<NodeId> = witnesses
         .iter()
         .copied()
-        .filter(|node| post.reaches(*node))
+        .filter(|node| transport.reaches(*node))
         .take(WITNESSES_ASKED)
         .collect();
-    let ask = |node| post.ask(node, ProbeHost { host });
+    let ask = |node| transport.ask(node, ProbeHost { host });
     let reached = join_all(asked.into_iter().map(ask))
         .await
         .into_iter()
@@ -52,12 +52,12 @@ pub(super) async fn probe(
 /// Handles a probe request. Only the voters of a host's sector may ask this node to probe that
 /// host.
 pub(crate) async fn witness(
-    post: &MeshTransport,
+    transport: &MeshTransport,
     health: &HealthHandle,
     asker: Option<NodeId>,
     host: NodeId,
 ) -> Option<bool> {
-    let roster = post.roster().load();
+    let roster = transport.roster().load();
     let sector = roster.nodes.get(&host).and_then(|node| node.record.sector);
     let is_voter = sector
         .zip(asker)
@@ -65,20 +65,20 @@ pub(crate) async fn witness(
     if !is_voter {
         return None;
     }
-    Some(ping(post, health, host).await)
+    Some(ping(transport, health, host).await)
 }
 
-async fn ping(post: &MeshTransport, health: &HealthHandle, host: NodeId) -> bool {
+async fn ping(transport: &MeshTransport, health: &HealthHandle, host: NodeId) -> bool {
     let service_time = if health.mode() > Some(Mode::Full) {
         2 * PING_TIME
     } else {
         PING_TIME
     };
-    if host == post.me() {
+    if host == transport.me() {
         return true;
     }
-    let limit = service_time + post.round_trip_timeout(host);
-    let Ok(answer) = tokio::time::timeout(limit, post.ask(host, Ping)).await else {
+    let limit = service_time + transport.round_trip_timeout(host);
+    let Ok(answer) = tokio::time::timeout(limit, transport.ask(host, Ping)).await else {
         return false;
     };
     // A refusal also proves that the host is alive.

@@ -42,8 +42,8 @@ const RULES_EVERY_US: u64 = 30_000_000;
 /// Maximum number of concurrent probes. Further probes wait for a later iteration.
 const PROBES_MAX: usize = 32;
 const EXCHANGES_MAX: usize = 8;
-/// After a roster change, the rules are kept for this long per node, because computing them takes
-/// time per node.
+/// Minimum cache time of the rules after a roster change, per node in the roster. The cost of
+/// computing the rules grows with the number of nodes.
 const RULES_PER_NODE_US: u64 = 1_000;
 /// Up to this many sectors, the bulletin names every coordinator's term, so that ordinary nodes
 /// know all coordinators.
@@ -136,9 +136,9 @@ impl<'a> Service<'a> {
         }
 
         let health = self.sectors.health();
-        let post = self.sectors.post();
+        let transport = self.sectors.post();
         let rules = self.rules(now)?;
-        let book = self.orders.book().clone();
+        let overrides = self.orders.overrides().clone();
 
         let coordinated = self.sectors.voter_groups().coordinated();
         self.monitors
@@ -148,16 +148,16 @@ impl<'a> Service<'a> {
             .own
             .retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
-            self.check_sector(now, sector, &rules, &book);
+            self.check_sector(now, sector, &rules, &overrides);
         }
-        self.sync_commands(&book);
+        self.sync_commands(&overrides);
 
         let old = health.view();
         let mut state = health.state();
         let mut new = if is_ordinary {
-            state.followed.view(now, &rules, &book)
+            state.followed.view(now, &rules, &overrides)
         } else {
-            state.mesh.poll(now, &rules, &book)
+            state.mesh.poll(now, &rules, &overrides)
         };
         drop(state);
         if self.orders.ledger.genesis().kind().is_membership_closed() {
@@ -165,12 +165,18 @@ impl<'a> Service<'a> {
             // work on the others.
             new.mode = new.mode.and(Some(Mode::Full));
         } else if !is_ordinary {
-            self.publish_bulletin(now, &new, &book);
+            self.publish_bulletin(now, &new, &overrides);
         }
 
-        report::measure(&post.metrics().health, &new);
+        report::measure(&transport.metrics().health, &new);
         if *old != new {
-            report::journal(post.journal(), post.roster(), &old, &new, &book);
+            report::journal(
+                transport.journal(),
+                transport.roster(),
+                &old,
+                &new,
+                &overrides,
+            );
             health.0.views.send_replace(Arc::new(new));
         }
         Ok(())
@@ -189,12 +195,12 @@ impl<'a> Service<'a> {
         state.followed = followed;
     }
 
-    fn publish_bulletin(&mut self, now: TimeUs, view: &HealthView, book: &BreakerOverrides) {
+    fn publish_bulletin(&mut self, now: TimeUs, view: &HealthView, overrides: &BreakerOverrides) {
         let sectors = self.sectors;
         let roster = self.sectors.post().roster().load();
         let mut new = HealthBulletin::of(view);
         new.conflicts = sectors.conflict_counts();
-        new.orders = book.digest();
+        new.orders = overrides.digest();
 
         if roster.sectors.len() <= TERMS_MAX {
             let term_of =
@@ -232,7 +238,7 @@ impl<'a> Service<'a> {
         }
 
         let operators = self.orders.operators()?;
-        self.orders.book().prune(&operators, now.to_ms());
+        self.orders.overrides().prune(&operators, now.to_ms());
         let ledger = &self.orders.ledger;
         let rules = Arc::new(HealthRules {
             thresholds: ledger.read(|state| Thresholds::read(state))?,
@@ -253,7 +259,7 @@ impl<'a> Service<'a> {
         now: TimeUs,
         sector: SectorId,
         rules: &HealthRules,
-        book: &BreakerOverrides,
+        overrides: &BreakerOverrides,
     ) {
         let _span = sector_span(sector).entered();
         let sectors = self.sectors;
@@ -271,7 +277,7 @@ impl<'a> Service<'a> {
                     .unwrap_or_default(),
             )
         });
-        let health = monitor.poll(now, &view, rules, book);
+        let health = monitor.poll(now, &view, rules, overrides);
 
         for host in monitor.begin_probes(now, PROBES_MAX.saturating_sub(self.probes.len())) {
             tracing::debug!(%host, "probing host: its heartbeats are overdue");
@@ -291,8 +297,8 @@ impl<'a> Service<'a> {
         }
 
         // Publish a change now, without waiting for the next periodic summary.
-        let told = sectors.health().state().own.insert(sector, health.clone());
-        if told.is_none_or(|told| health.is_changed(&told))
+        let previous = sectors.health().state().own.insert(sector, health.clone());
+        if previous.is_none_or(|previous| health.is_changed(&previous))
             && let Some(voter_state) = sectors.voter_groups().state(sector)
         {
             voter_state.lock().coordinator.expedite_summary();
@@ -306,7 +312,7 @@ impl<'a> Service<'a> {
         let is_changed = self
             .monitors
             .get_mut(&sector)
-            .is_some_and(|own| own.on_probe(self.sectors.post().now(), host, outcome));
+            .is_some_and(|monitor| monitor.on_probe(self.sectors.post().now(), host, outcome));
 
         let reason = match outcome {
             _ if !is_changed => return,
@@ -320,14 +326,14 @@ impl<'a> Service<'a> {
             }
         };
 
-        let post = self.sectors.post();
-        let note = if post.roster().may_be_absent(host) {
+        let transport = self.sectors.post();
+        let log = if transport.roster().may_be_absent(host) {
             EventLog::info
         } else {
             EventLog::warn
         };
-        note(
-            post.journal(),
+        log(
+            transport.journal(),
             ChangeKind::Failure,
             format!("node:{host}"),
             "suspected",
@@ -337,16 +343,17 @@ impl<'a> Service<'a> {
 
     /// Anti-entropy: exchanges breaker commands with each coordinator whose summary has a different
     /// command digest.
-    fn sync_commands(&mut self, book: &BreakerOverrides) {
+    fn sync_commands(&mut self, overrides: &BreakerOverrides) {
         let sectors = self.sectors;
-        let digest = book.digest();
+        let digest = overrides.digest();
         let mut state = sectors.health().state();
         if self.is_ordinary {
-            // An operator has submitted a command here. The hubs spread it.
+            // An operator has submitted a command on this node. Send it to the hubs, which spread
+            // it.
             if self.exchanges.len() < EXCHANGES_MAX
                 && !std::mem::take(&mut state.to_compare).is_empty()
             {
-                for node in first_recipients(sectors.post(), book) {
+                for node in first_recipients(sectors.post(), overrides) {
                     self.exchanges
                         .push(Box::pin(exchange_commands(sectors, node)));
                 }
@@ -364,7 +371,7 @@ impl<'a> Service<'a> {
                 let Some(other) = sectors
                     .coordinators()
                     .get(sector)
-                    .filter(|it| it.node != sectors.post().me())
+                    .filter(|coordinator| coordinator.node != sectors.post().me())
                 else {
                     return;
                 };
@@ -382,25 +389,25 @@ fn witnesses(
     roster: &Roster,
     census: &HostWeights,
     sector: SectorId,
-    but: [NodeId; 2],
+    excluded: [NodeId; 2],
 ) -> Vec<NodeId> {
     let sectors = [sector].into_iter().chain(roster.sectors.keys().copied());
     let hosts = sectors
         .flat_map(|sector| census.hosts(sector))
         .map(|(host, _)| host);
-    let mut named = BTreeSet::from(but);
+    let mut seen = BTreeSet::from(excluded);
     voters(roster, sector)
         .iter()
         .copied()
         .chain(hosts)
-        .filter(|node| named.insert(*node))
+        .filter(|node| seen.insert(*node))
         .collect()
 }
 
 /// Returns an ordinary node's hubs, and the voters of the sector that the newest command is about.
-fn first_recipients(post: &MeshTransport, book: &BreakerOverrides) -> BTreeSet<NodeId> {
-    let mut nodes: BTreeSet<NodeId> = post.roster().hubs().nodes().into_iter().collect();
-    let sector = book
+fn first_recipients(transport: &MeshTransport, overrides: &BreakerOverrides) -> BTreeSet<NodeId> {
+    let mut nodes: BTreeSet<NodeId> = transport.roster().hubs().nodes().into_iter().collect();
+    let sector = overrides
         .all()
         .into_iter()
         .max_by_key(|signed| signed.issued)
@@ -410,7 +417,7 @@ fn first_recipients(post: &MeshTransport, book: &BreakerOverrides) -> BTreeSet<N
             Scope::Global | Scope::Agent(_) => None,
         });
     if let Some(sector) = sector {
-        nodes.extend(voters(&post.roster().load(), sector));
+        nodes.extend(voters(&transport.roster().load(), sector));
     }
     nodes
 }

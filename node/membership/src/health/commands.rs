@@ -36,7 +36,7 @@ pub enum ApplyBreakerError {
 pub(crate) struct BreakerCommandStore {
     pub(crate) ledger: LedgerReader,
     path: PathBuf,
-    book: Mutex<BreakerOverrides>,
+    overrides: Mutex<BreakerOverrides>,
 }
 
 impl BreakerCommandStore {
@@ -50,7 +50,7 @@ impl BreakerCommandStore {
         let orders = Self {
             ledger,
             path,
-            book: Mutex::default(),
+            overrides: Mutex::default(),
         };
 
         let chain = orders.ledger.context();
@@ -61,7 +61,7 @@ impl BreakerCommandStore {
                 .and_then(|bytes| decode(&bytes, MAX_SIGNED_COMMAND_BYTES).ok());
             if signed.is_none_or(|signed| {
                 orders
-                    .book()
+                    .overrides()
                     .merge(signed, &chain, &operators, now)
                     .is_err()
             }) {
@@ -104,35 +104,35 @@ impl BreakerCommandStore {
     ) -> Result<bool, ApplyBreakerError> {
         let chain = self.ledger.context();
         let operators = self.operators()?;
-        let mut book = self.book();
-        let mut has_news = false;
-        let mut taken = Ok(());
+        let mut overrides = self.overrides();
+        let mut is_changed = false;
+        let mut result = Ok(());
         for signed in orders {
-            match book.merge(signed, &chain, &operators, now) {
-                Ok(is_new) => has_news |= is_new,
+            match overrides.merge(signed, &chain, &operators, now) {
+                Ok(is_new) => is_changed |= is_new,
                 Err(error) => {
-                    taken = Err(error);
+                    result = Err(error);
                     break;
                 }
             }
         }
-        if has_news {
-            let lines: Vec<String> = book
+        if is_changed {
+            let lines: Vec<String> = overrides
                 .all()
                 .iter()
                 .map(|signed| hex::encode(encode(signed)))
                 .collect();
             tokio::task::block_in_place(|| private_file::save(&self.path, &lines))?;
         }
-        taken?;
-        Ok(has_news)
+        result?;
+        Ok(is_changed)
     }
 
     pub(crate) fn operators(&self) -> Result<Vec<PublicKey>, StateError> {
         Ok(self.ledger.obeyed_operators()?.keys)
     }
 
-    pub(crate) fn book(&self) -> MutexGuard<'_, BreakerOverrides> {
-        self.book.lock()
+    pub(crate) fn overrides(&self) -> MutexGuard<'_, BreakerOverrides> {
+        self.overrides.lock()
     }
 }

@@ -22,7 +22,7 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct HealthState {
-    /// On an ordinary node, what its hubs agree on.
+    /// The bulletin that this node's hubs agree on. Used only on an ordinary node.
     pub(crate) followed: HealthBulletin,
     pub(crate) mesh: MeshMonitor,
     /// This node's health reports for the sectors that it coordinates.
@@ -115,12 +115,12 @@ impl HealthHandle {
             }
             Err(error) => tracing::debug!(%error, "rejected breaker commands from another node"),
         }
-        orders.book().all()
+        orders.overrides().all()
     }
 
     /// Returns the digest of this node's breaker commands.
     pub(crate) fn orders_digest(&self) -> Option<Hash> {
-        self.0.orders.get()?.book().digest()
+        self.0.orders.get()?.overrides().digest()
     }
 
     /// Returns this node's bulletin unless its hash is `known`. With `waits`, waits up to
@@ -131,8 +131,10 @@ impl HealthHandle {
         waits: bool,
     ) -> Option<Box<HealthBulletin>> {
         let mut bulletins = self.0.bulletins.subscribe();
-        let is_new = |it: &Option<(Hash, HealthBulletin)>| {
-            it.as_ref().is_some_and(|(hash, _)| Some(*hash) != known)
+        let is_new = |bulletin: &Option<(Hash, HealthBulletin)>| {
+            bulletin
+                .as_ref()
+                .is_some_and(|(hash, _)| Some(*hash) != known)
         };
         let wait = if waits {
             BULLETIN_LONG_POLL

@@ -66,8 +66,8 @@ pub(crate) fn measure(metrics: &HealthMetrics, view: &HealthView) {
         .set(count(view.slow.values().map(BTreeSet::len).sum()));
 }
 
-/// Writes the differences between two views to the event log, causes before effects. What absent
-/// volunteers can cause is no warning.
+/// Writes the differences between two views to the event log, causes before effects. Changes that a
+/// volunteer can cause by going offline are logged at info level.
 pub(crate) fn journal(
     journal: &EventLog,
     roster: &SharedRoster,
@@ -82,27 +82,27 @@ pub(crate) fn journal(
         .filter(|scope| old.state(*scope) != new.state(*scope))
     {
         let state = new.state(scope);
-        let was_by_hand = old.manual_overrides.contains_key(&scope);
+        let was_manual = old.manual_overrides.contains_key(&scope);
         let reason = match orders.get(scope).map(|signed| &signed.order) {
             Some(order)
                 if new.manual_overrides.contains_key(&scope)
-                    || was_by_hand && order.open_for_ms == 0 =>
+                    || was_manual && order.open_for_ms == 0 =>
             {
                 format!("operator command: {}", order.reason)
             }
-            _ if was_by_hand => "the operator's command has expired".to_owned(),
+            _ if was_manual => "the operator's command has expired".to_owned(),
             _ => match row(new, scope) {
                 Some(row) => row.reason,
                 None => "the coordinator reports no failures".to_owned(),
             },
         };
 
-        let note = if new.manual_overrides.contains_key(&scope) {
+        let log = if new.manual_overrides.contains_key(&scope) {
             EventLog::warn
         } else {
             EventLog::info
         };
-        note(journal, Breaker, scope, state, reason);
+        log(journal, Breaker, scope, state, reason);
     }
 
     if let Some(mode) = new.mode
@@ -119,12 +119,12 @@ pub(crate) fn journal(
 
 fn failures(journal: &EventLog, roster: &SharedRoster, old: &HealthView, new: &HealthView) {
     for host in new.down.difference(&old.down) {
-        let note = if roster.may_be_absent(*host) {
+        let log = if roster.may_be_absent(*host) {
             EventLog::info
         } else {
             EventLog::warn
         };
-        note(
+        log(
             journal,
             Failure,
             format!("node:{host}"),

@@ -217,15 +217,17 @@ impl Registrar {
         class: AgentClass,
         capabilities: Capabilities,
     ) -> Result<(), RegistrationError> {
-        let known = self.registration()?;
-        let hosted = known.agents.saturating_add(known.attached);
+        let registration = self.registration()?;
+        let hosted = registration.agents.saturating_add(registration.attached);
         let total = hosted.saturating_add(count);
 
-        if known.agents >= known.agents_max {
+        if registration.agents >= registration.agents_max {
             return Err(RegistrationError::AgentLimit { hosted });
         }
-        if known.agents.saturating_add(count) > known.agents_max {
-            let limit = known.agents_max.saturating_add(known.attached) as u64;
+        if registration.agents.saturating_add(count) > registration.agents_max {
+            let limit = registration
+                .agents_max
+                .saturating_add(registration.attached) as u64;
             return Err(Rejection::UnprovenHost {
                 found: total as u64,
                 limit,
@@ -243,7 +245,7 @@ impl Registrar {
             .into());
         }
 
-        let registration = |index: usize| {
+        let agent_at = |index: usize| {
             let key = self
                 .identity
                 .host_keys()
@@ -258,11 +260,11 @@ impl Registrar {
         };
         let agents = (hosted..total)
             .take(MAX_AGENTS_PER_BATCH)
-            .map(registration)
+            .map(agent_at)
             .collect();
 
         self.submit_operation(
-            known,
+            registration,
             Operation::RegisterHost(RegisterHost { node: None, agents }),
         )
         .await
@@ -273,15 +275,15 @@ impl Registrar {
     /// Another transaction of this node may displace the update, so compare the ledger's records
     /// again afterwards.
     pub async fn update_agents(&mut self, update: UpdateAgents) -> Result<(), RegistrationError> {
-        let known = self.registration()?;
-        self.submit_operation(known, Operation::UpdateAgents(update))
+        let registration = self.registration()?;
+        self.submit_operation(registration, Operation::UpdateAgents(update))
             .await
     }
 
     async fn reconcile(&mut self) -> Result<(), RegistrationError> {
-        let known = self.registration()?;
+        let registration = self.registration()?;
         let now = clock::monotonic();
-        if known.node.is_none() && self.kind().is_membership_closed() {
+        if registration.node.is_none() && self.kind().is_membership_closed() {
             // This member has been removed.
             return Ok(());
         }
@@ -297,17 +299,21 @@ impl Registrar {
 
         // Make at most one update per call, the most important one first.
         if let Some(addresses) =
-            present.and_then(|present| self.addresses.due(now, &known.addresses, &present))
+            present.and_then(|present| self.addresses.due(now, &registration.addresses, &present))
         {
             tracing::info!(?addresses, "addresses changed; updating the ledger");
             self.submit_operation(
-                known,
+                registration,
                 Operation::ChangeAddresses(ChangeAddresses { addresses }),
             )
             .await
-        } else if known.agents < self.wanted(known.agents_max) && self.more_agents.allows(now) {
-            self.register(known).await
-        } else if self.is_volunteer_flag_stale(&known) && self.volunteering.allows(now) {
+        } else if registration.agents < self.wanted(registration.agents_max)
+            && self.more_agents.begin_attempt_if_due(now)
+        {
+            self.register(registration).await
+        } else if self.is_volunteer_flag_stale(&registration)
+            && self.volunteering.begin_attempt_if_due(now)
+        {
             let volunteer = Volunteer {
                 is_volunteer: self.profile.is_volunteer,
             };
@@ -317,7 +323,7 @@ impl Registrar {
                 .execute(Operation::Volunteer(volunteer), |_| {})
                 .await;
             executed.map(drop).map_err(RegistrationError::from)
-        } else if self.has_moved(&known) && self.new_region.allows(now) {
+        } else if self.has_moved(&registration) && self.new_region.begin_attempt_if_due(now) {
             let declare = Declare {
                 what: Declaration::Region(self.profile.region),
                 evidence: Hash::ZERO,
@@ -334,9 +340,9 @@ impl Registrar {
     }
 
     /// Returns whether `p2p.hub` differs from the ledger's record on a public network.
-    fn is_volunteer_flag_stale(&self, known: &Registration) -> bool {
+    fn is_volunteer_flag_stale(&self, registration: &Registration) -> bool {
         let roster = self.ledger.reader().roster();
-        let recorded = known
+        let recorded = registration
             .node
             .and_then(|node| roster.nodes.get(&node))
             .map(|node| node.record.service.is_volunteer);
@@ -346,8 +352,8 @@ impl Registrar {
 
     /// Returns whether the configured region differs from the one on the ledger, and the ledger
     /// allows the change.
-    fn has_moved(&self, known: &Registration) -> bool {
-        let recorded = known.node.and_then(|node| {
+    fn has_moved(&self, registration: &Registration) -> bool {
+        let recorded = registration.node.and_then(|node| {
             Some(
                 self.ledger
                     .reader()
@@ -404,11 +410,11 @@ impl Registrar {
 
             let nonce = query::next_nonce(state, &account)?;
             let limit = query::parameter(state, Parameter::NewHostAgents)?;
-            let is_free = limit == 0
+            let is_unlimited = limit == 0
                 || record
                     .as_ref()
                     .is_some_and(|record| record.service.is_proven());
-            let agents_max = if is_free {
+            let agents_max = if is_unlimited {
                 usize::MAX
             } else {
                 usize::try_from(limit).unwrap_or(usize::MAX)
@@ -435,8 +441,8 @@ impl Registrar {
 
             let agents_max = agents_max.saturating_sub(attached);
             let addresses = record
-                .filter(|it| it.service.is_reachable && !it.must_resubmit_addresses())
-                .map(|it| it.addresses)
+                .filter(|record| record.service.is_reachable && !record.must_resubmit_addresses())
+                .map(|record| record.addresses)
                 .unwrap_or_default();
             Ok(Registration {
                 node,
@@ -476,16 +482,17 @@ impl Registrar {
         }
 
         if std::mem::take(&mut self.addresses_go_first) {
-            // Without a result the agents go first, and `keep` publishes the addresses later.
+            // If the reachability check times out, register the agents first. `keep` publishes the
+            // addresses later.
             let _ = tokio::time::timeout(
                 ADDRESS_WAIT,
                 self.profile.findings.wait_for(Option::is_some),
             )
             .await;
-            let first = self
+            let unpublished = self
                 .present_addresses()
                 .filter(|at| !at.is_empty() && registration.addresses.is_empty());
-            if let Some(addresses) = first {
+            if let Some(addresses) = unpublished {
                 let change = Operation::ChangeAddresses(ChangeAddresses { addresses });
                 return self.submit_operation(registration, change).await;
             }
@@ -493,11 +500,11 @@ impl Registrar {
 
         // A new node's record includes its addresses, so wait for the reachability check.
         if registration.node.is_none() {
-            let found = tokio::time::timeout(
+            let checked = tokio::time::timeout(
                 FINAL_TIMEOUT,
                 self.profile.findings.wait_for(Option::is_some),
             );
-            found
+            checked
                 .await
                 .map(drop)
                 .map_err(|_| RegistrationError::NoValidator)?;
@@ -577,7 +584,7 @@ impl Registrar {
                 .work
                 .solution(self.ledger.reader(), account, turn.nonce())
                 .await?;
-            self.ask(
+            self.request_sponsorship(
                 peer,
                 SponsorRequest {
                     signed: Box::new(turn.sign(op, Some(sponsor))),
@@ -587,7 +594,7 @@ impl Registrar {
             .await?
         };
 
-        match self.settled(registration, &id).await? {
+        match self.wait_for_status(registration, &id).await? {
             None => Ok(()),
             Some(TxStatus::Final(_, outcome)) => match outcome.rejection() {
                 None => Ok(()),
@@ -604,7 +611,7 @@ impl Registrar {
     ///
     /// Returns `None` if the ledger record changed but the transaction was never seen. This happens
     /// after installing a snapshot, because snapshots contain no transactions.
-    async fn settled(
+    async fn wait_for_status(
         &self,
         before: Registration,
         id: &Hash,
@@ -636,7 +643,7 @@ impl Registrar {
     fn next_sponsor(&mut self, validators: &ValidatorSet) -> Option<(PeerId, AccountId)> {
         let roster = self.ledger.reader().roster();
         let seats = validators.0.iter();
-        let mut known: Vec<_> = seats
+        let mut sponsors: Vec<_> = seats
             .filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account)))
             .collect();
 
@@ -644,21 +651,21 @@ impl Registrar {
             let own = roster
                 .node_of(&self.control.local_peer_id())
                 .map_or(0, |node| node.0);
-            let first = own.checked_rem(known.len() as u64)?;
-            known.rotate_left(usize::try_from(first).ok()?);
-        } else if known
+            let first = own.checked_rem(sponsors.len() as u64)?;
+            sponsors.rotate_left(usize::try_from(first).ok()?);
+        } else if sponsors
             .iter()
             .any(|(peer, _)| self.control.is_connected(peer))
         {
-            known.retain(|(peer, _)| self.control.is_connected(peer));
+            sponsors.retain(|(peer, _)| self.control.is_connected(peer));
         }
 
-        let turn = self.attempt.checked_rem(known.len())?;
+        let turn = self.attempt.checked_rem(sponsors.len())?;
         self.attempt = self.attempt.wrapping_add(1);
-        known.get(turn).copied()
+        sponsors.get(turn).copied()
     }
 
-    async fn ask(
+    async fn request_sponsorship(
         &mut self,
         peer: PeerId,
         request: SponsorRequest,

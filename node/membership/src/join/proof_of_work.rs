@@ -18,12 +18,12 @@ const SOLUTION_MAX_AGE_MS: u64 = 120_000;
 pub(super) struct ProofOfWork {
     /// The difficulty last requested by a validator, in expected hash attempts. It applies only if
     /// it exceeds the ledger's minimum.
-    asked: u64,
-    done: Option<Done>,
+    requested_tries: u64,
+    cached: Option<CachedSolution>,
 }
 
 #[derive(Debug)]
-struct Done {
+struct CachedSolution {
     nonce: u64,
     /// The time of the block that the puzzle refers to.
     at: TimeMs,
@@ -33,13 +33,14 @@ struct Done {
 impl ProofOfWork {
     /// Records that a validator requires a difficulty of `tries`.
     pub(super) const fn set_difficulty(&mut self, tries: u64) {
-        self.asked = tries;
+        self.requested_tries = tries;
     }
 
     /// Returns the next puzzle's difficulty. A validator's requested difficulty applies to one
     /// puzzle only. It is capped, so that a dishonest validator cannot demand unlimited work.
     fn take_tries(&mut self, least: u64) -> u64 {
-        std::mem::take(&mut self.asked).clamp(least, least.saturating_mul(DIFFICULTY_FACTOR_MAX))
+        std::mem::take(&mut self.requested_tries)
+            .clamp(least, least.saturating_mul(DIFFICULTY_FACTOR_MAX))
     }
 
     /// Returns a solution for the account's transaction with `nonce`, solving the puzzle if
@@ -62,13 +63,13 @@ impl ProofOfWork {
 
         let tip = *ledger.finals().borrow();
         let tries = self.take_tries(least);
-        let is_good = |done: &&Done| {
-            done.nonce == nonce
-                && done.solution.tries >= tries
-                && tip.time.since_ms(done.at) < SOLUTION_MAX_AGE_MS
+        let is_good = |cached: &&CachedSolution| {
+            cached.nonce == nonce
+                && cached.solution.tries >= tries
+                && tip.time.since_ms(cached.at) < SOLUTION_MAX_AGE_MS
         };
-        if let Some(done) = self.done.as_ref().filter(is_good) {
-            return Ok(Some(done.solution));
+        if let Some(cached) = self.cached.as_ref().filter(is_good) {
+            return Ok(Some(cached.solution));
         }
 
         if tip.height.0 == 0 {
@@ -80,7 +81,7 @@ impl ProofOfWork {
             supervise::spawn_blocking("puzzle", move || puzzle.solve(tip.height, tries)).await;
         let solution = solved?;
 
-        self.done = Some(Done {
+        self.cached = Some(CachedSolution {
             nonce,
             at: tip.time,
             solution,

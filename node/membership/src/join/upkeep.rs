@@ -28,7 +28,7 @@ pub(super) struct UpdateThrottle {
 
 impl UpdateThrottle {
     /// Returns whether an attempt is allowed now, and if so records it.
-    pub(super) fn allows(&mut self, now: TimeMs) -> bool {
+    pub(super) fn begin_attempt_if_due(&mut self, now: TimeMs) -> bool {
         let since_ms = self.last.map_or(u64::MAX, |last| now.since_ms(last));
         let pause_ms =
             Backoff::from_millis(PAUSE_MS, PAUSE_MAX_MS).delay_ms(self.attempts.saturating_sub(1));
@@ -56,8 +56,8 @@ pub(super) struct AddressWatch {
 }
 
 impl AddressWatch {
-    /// Where transactions are free, a node publishes its first addresses at once and retries
-    /// without backoff.
+    /// Creates a watch. On a network without fees, the node publishes its first addresses at once
+    /// and retries without backoff.
     pub(super) fn new(kind: NetworkKind) -> Self {
         Self {
             kind,
@@ -70,11 +70,11 @@ impl AddressWatch {
     pub(super) fn due(
         &mut self,
         now: TimeMs,
-        known: &[String],
+        recorded: &[String],
         present: &[String],
     ) -> Option<Vec<String>> {
-        let kept = known.iter().filter(|address| present.contains(address));
-        let fresh = present.iter().filter(|address| !known.contains(address));
+        let kept = recorded.iter().filter(|address| present.contains(address));
+        let fresh = present.iter().filter(|address| !recorded.contains(address));
         let wanted: Vec<String> = kept.chain(fresh).take(MAX_ADDRESSES).cloned().collect();
 
         if self.seen.as_ref() != Some(&wanted) {
@@ -82,14 +82,15 @@ impl AddressWatch {
             self.since = now;
         }
 
-        let is_same = wanted.iter().collect::<BTreeSet<_>>() == known.iter().collect();
+        let is_same = wanted.iter().collect::<BTreeSet<_>>() == recorded.iter().collect();
         let settled_ms = match wanted.is_empty() {
             true => UNREACHED_MS,
-            false if !self.kind.is_work_paid() && known.is_empty() => 0,
+            false if !self.kind.is_work_paid() && recorded.is_empty() => 0,
             false => SETTLED_MS,
         };
         let is_due = !is_same && now.since_ms(self.since) >= settled_ms;
-        (is_due && (!self.kind.is_work_paid() || self.pace.allows(now))).then_some(wanted)
+        (is_due && (!self.kind.is_work_paid() || self.pace.begin_attempt_if_due(now)))
+            .then_some(wanted)
     }
 }
 
@@ -169,12 +170,13 @@ mod tests {
     fn frequent_updates_back_off() {
         let mut pace = UpdateThrottle::default();
         let tries: Vec<u64> = (0..86_400)
-            .filter(|second| pace.allows(TimeMs(second * 1_000)))
+            .filter(|second| pace.begin_attempt_if_due(TimeMs(second * 1_000)))
             .collect();
         assert_eq!(tries[..5], [0, 60, 180, 420, 900]);
         assert!(tries.len() < 32, "{} in a day", tries.len());
         assert!(
-            pace.allows(TimeMs(86_400_000 * 3)) && pace.allows(TimeMs(86_400_000 * 3 + PAUSE_MS)),
+            pace.begin_attempt_if_due(TimeMs(86_400_000 * 3))
+                && pace.begin_attempt_if_due(TimeMs(86_400_000 * 3 + PAUSE_MS)),
             "the backoff resets"
         );
     }

@@ -68,7 +68,7 @@ impl Events<'_> {
         admission: Admission,
     ) -> Result<EventId, EventError> {
         let id = self.arrival.start(event, admission).await?;
-        // The search comes second, so that it uses none of the lead time.
+        // Look up the names after the start, so that the search uses none of the lead time.
         match self.directory().await {
             Ok(directory) => self.arrival.name_agents(id, &directory),
             Err(error) => {
@@ -100,7 +100,9 @@ impl Events<'_> {
 
         attached
             .filter(|agent| sectors.contains(&agent.cluster.sector))
-            .filter(|it| is_stale(it) || mesh.holder_of(Scope::Cluster(it.cluster)).is_none())
+            .filter(|agent| {
+                is_stale(agent) || mesh.holder_of(Scope::Cluster(agent.cluster)).is_none()
+            })
             .any(|agent| agent.node == mesh.me() || mesh.post().reaches(agent.node))
     }
 

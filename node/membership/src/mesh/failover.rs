@@ -24,7 +24,8 @@ const FAILOVER_MS: u64 = 12_000;
 /// schedule work for an event's target time.
 const SETTLE: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The time that a node has to show that it is back. An event must not wait for a whole dial.
+/// Time that a disconnected node gets to show that it is back. It is shorter than a dial timeout,
+/// so that the event is not delayed for long.
 const ASK_TIME: Duration = Duration::from_millis(500);
 /// Inverse of the tolerated fraction of orphaned agents (1 %). An agent is orphaned if it has no
 /// coordinator or cluster lead. An event is delayed only above this fraction.
@@ -114,9 +115,9 @@ impl MeshHandle {
         .await;
         let vacant: BTreeSet<Scope> = vacancies.into_iter().flatten().collect();
 
-        let is_meant = |it: &&AgentRecord| {
-            plan.sector.is_none_or(|only| only == it.cluster.sector)
-                && named.as_ref().is_none_or(|ids| ids.contains(&it.id))
+        let is_targeted = |agent: &&AgentRecord| {
+            plan.sector.is_none_or(|only| only == agent.cluster.sector)
+                && named.as_ref().is_none_or(|ids| ids.contains(&agent.id))
         };
         // A node that just disconnected may already have reconnected, in which case its agents are
         // live.
@@ -125,13 +126,17 @@ impl MeshHandle {
             .copied()
             .filter(|node| !self.post().reaches(*node))
             .collect();
-        let is_orphan = |it: &&AgentRecord| {
-            let roles = [Scope::Sector(it.cluster.sector), Scope::Cluster(it.cluster)];
-            !away.contains(&it.node) && roles.iter().any(|role_scope| vacant.contains(role_scope))
+        let is_orphan = |agent: &&AgentRecord| {
+            let roles = [
+                Scope::Sector(agent.cluster.sector),
+                Scope::Cluster(agent.cluster),
+            ];
+            !away.contains(&agent.node)
+                && roles.iter().any(|role_scope| vacant.contains(role_scope))
         };
 
-        let meant = || roster.agents.values().filter(is_meant);
-        meant().filter(is_orphan).count() * NEGLIGIBLE > meant().count()
+        let targeted = || roster.agents.values().filter(is_targeted);
+        targeted().filter(is_orphan).count() * NEGLIGIBLE > targeted().count()
     }
 
     async fn vacancies(&self, sector: SectorId, gone: &BTreeSet<NodeId>) -> Vec<Scope> {
@@ -163,12 +168,12 @@ impl MeshHandle {
     /// Returns whether a node has resumed its role. A connection is not enough: a restarted node
     /// holds no role until it has synchronised its sector.
     async fn is_back(&self, node: NodeId, sector: SectorId) -> bool {
-        let post = self.post();
+        let transport = self.post();
         let mut limit = ASK_TIME;
-        if post.reaches(node) {
-            limit += post.round_trip_timeout(node);
+        if transport.reaches(node) {
+            limit += transport.round_trip_timeout(node);
         }
-        let answer = tokio::time::timeout(limit, post.ask(node, WhoLeads { sector })).await;
-        matches!(answer, Ok(Ok(Some(said))) if Some(said.coordinator) == self.coordinator_of(sector))
+        let answer = tokio::time::timeout(limit, transport.ask(node, WhoLeads { sector })).await;
+        matches!(answer, Ok(Ok(Some(claim))) if Some(claim.coordinator) == self.coordinator_of(sector))
     }
 }

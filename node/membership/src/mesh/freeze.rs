@@ -7,8 +7,8 @@
 //! Every node holds a command until the ledger has used its nonce. Meanwhile it saves the command,
 //! submits it and gossips it again, so the command does not depend on the node that first had it.
 //!
-//! The disk may hang. A command is therefore checked against a copy of the ledger's rules in
-//! memory, and nothing touches the disk while it holds the lock on that state.
+//! The disk may hang. A command is therefore checked against an in-memory copy of the ledger's
+//! rules, and no code accesses the disk while it holds the lock on the freeze state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,8 +41,8 @@ use crate::mesh_ledger::{CommandRules, MeshLedger, SafetyState};
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after which a node sends a pending command again.
 const RESEND_INTERVAL_MS: u64 = 5_000;
-/// Number of the newest pending commands that a node gossips again. Gossip drops a repetition
-/// within a minute, so this stays below the peers' rate limit.
+/// Number of the newest pending commands that a node gossips again. Gossip drops duplicates for a
+/// minute, so the repeats stay below the peers' rate limit.
 const GOSSIPED_AGAIN_MAX: usize = 64;
 
 /// An error from applying a freeze or thaw.
@@ -69,7 +69,7 @@ pub trait FreezeSink: Send + Sync {
 }
 
 /// The transaction of a pending command.
-struct Held {
+struct PendingCommand {
     signed: SignedTransaction,
     /// Monotonic time at which this node received it or last sent it.
     sent_at: TimeMs,
@@ -80,7 +80,7 @@ struct FreezeState {
     /// `None` until the ledger has been read.
     rules: Option<CommandRules>,
     active: ActiveFreezes,
-    held: BTreeMap<TxId, Held>,
+    held: BTreeMap<TxId, PendingCommand>,
     policy: Arc<Policy>,
     /// The last thaw received. The ledger state keeps no reason for a thaw, but the event log shows
     /// it.
@@ -106,7 +106,7 @@ impl FreezeState {
 
 struct Inner {
     ledger: Arc<dyn MeshLedger>,
-    post: MeshTransport,
+    transport: MeshTransport,
     orders: Mutex<FreezeState>,
     views: watch::Sender<FreezeView>,
     sink: Mutex<Option<Arc<dyn FreezeSink>>>,
@@ -117,12 +117,12 @@ struct Inner {
 pub struct FreezeHandle(Arc<Inner>);
 
 impl FreezeHandle {
-    pub(super) fn new(ledger: Arc<dyn MeshLedger>, post: MeshTransport) -> Self {
+    pub(super) fn new(ledger: Arc<dyn MeshLedger>, transport: MeshTransport) -> Self {
         let views = watch::Sender::new(FreezeView::default());
         let orders = Mutex::new(FreezeState::default());
         Self(Arc::new(Inner {
             ledger,
-            post,
+            transport,
             orders,
             views,
             sink: Mutex::new(None),
@@ -149,7 +149,7 @@ impl FreezeHandle {
         let expected = orders.free_nonce(order.scope)?;
         // A thaw that skipped nonces could end a freeze that its signers have not seen.
         let highest = match order.until {
-            Some(_) => highest_command_nonce(expected, self.0.post.now().to_ms()),
+            Some(_) => highest_command_nonce(expected, self.0.transport.now().to_ms()),
             None => expected,
         };
         if found < expected {
@@ -162,7 +162,7 @@ impl FreezeHandle {
         drop(orders);
 
         self.gossip(&signed);
-        self.record(signed);
+        self.submit_to_ledger(signed);
         Ok(id)
     }
 
@@ -173,12 +173,12 @@ impl FreezeHandle {
 
     fn gossip(&self, signed: &SignedTransaction) {
         self.0
-            .post
+            .transport
             .publish_bytes(lanes::TOPIC_FREEZE, signed.to_bytes());
     }
 
-    fn record(&self, signed: SignedTransaction) {
-        if let Err(error) = self.0.ledger.submit(self.0.post.now().to_ms(), signed) {
+    fn submit_to_ledger(&self, signed: SignedTransaction) {
+        if let Err(error) = self.0.ledger.submit(self.0.transport.now().to_ms(), signed) {
             tracing::warn!(rate_limited = true, %error, "cannot record a freeze or thaw yet; retrying");
         }
     }
@@ -195,18 +195,23 @@ impl FreezeHandle {
         }
         overdue.sort_by_key(|signed| signed.tx.nonce);
 
-        // A thaw goes before its freeze, so that a node that missed both does not freeze.
+        // Gossip the newest command first. A node that missed both a freeze and its thaw then sees
+        // the thaw first, and does not freeze.
         for signed in overdue.iter().rev().take(GOSSIPED_AGAIN_MAX) {
             self.gossip(signed);
         }
         for signed in overdue {
-            self.record(signed);
+            self.submit_to_ledger(signed);
         }
     }
 
     fn held(&self) -> Vec<SignedTransaction> {
         let orders = self.0.orders.lock();
-        orders.held.values().map(|it| it.signed.clone()).collect()
+        orders
+            .held
+            .values()
+            .map(|command| command.signed.clone())
+            .collect()
     }
 
     /// Loads the recorded freezes, and the commands that were pending when the node stopped.
@@ -274,7 +279,7 @@ impl FreezeHandle {
         rules: &CommandRules,
         signed: &SignedTransaction,
     ) -> Result<FreezeCommand, FreezeError> {
-        let now = self.0.post.now().to_ms();
+        let now = self.0.transport.now().to_ms();
         let order = verify_freeze_command(signed, &rules.operators, &self.0.ledger.context(), now)?;
         if order.until.is_some() {
             for bar in &rules.bars {
@@ -284,8 +289,8 @@ impl FreezeHandle {
         Ok(order)
     }
 
-    /// Applies a command unless it is a replay. Its nonce may be ahead, since this node may be
-    /// behind.
+    /// Applies a command unless it is a replay. A nonce above the expected one is accepted, because
+    /// this node's ledger may lag.
     fn apply_command(&self, signed: SignedTransaction) -> Result<Merged, FreezeError> {
         let mut orders = self.0.orders.lock();
         let rules = orders.rules()?;
@@ -302,7 +307,7 @@ impl FreezeHandle {
         order: FreezeCommand,
         signed: SignedTransaction,
     ) -> Merged {
-        let now = self.0.post.now();
+        let now = self.0.transport.now();
         let id = order.id;
         let scope = order.scope;
         let thaw = order.until.is_none().then(|| order.clone());
@@ -314,8 +319,8 @@ impl FreezeHandle {
             orders.last_command = Some((id, now));
             orders.last_thaw = thaw;
             let sent_at = clock::monotonic();
-            orders.held.insert(id, Held { signed, sent_at });
-            self.0.post.metrics().freezes.inc();
+            orders.held.insert(id, PendingCommand { signed, sent_at });
+            self.0.transport.metrics().freezes.inc();
             self.publish(orders, now);
         }
         merged
@@ -338,7 +343,7 @@ impl FreezeHandle {
             rules,
         } = ledger.safety_state()?;
 
-        let now = self.0.post.now();
+        let now = self.0.transport.now();
         let mut orders = self.0.orders.lock();
         orders.active.drop_settled(&rules.next_nonces, now);
         orders.active.drop_overruled(&rules.operators, &rules.bars);
@@ -348,7 +353,7 @@ impl FreezeHandle {
 
         let has_new_policy = *orders.policy != policy;
         if has_new_policy {
-            log_policy(self.0.post.journal(), &orders.policy, &policy);
+            log_policy(self.0.transport.journal(), &orders.policy, &policy);
             orders.policy = Arc::new(policy);
         }
         let has_settled = orders.active.commands().count() < orders.held.len();
@@ -363,7 +368,7 @@ impl FreezeHandle {
     fn publish(&self, orders: &mut FreezeState, now: TimeUs) {
         orders
             .held
-            .retain(|id, _| orders.active.commands().any(|it| it.id == *id));
+            .retain(|id, _| orders.active.commands().any(|command| command.id == *id));
 
         orders.version = orders.version.saturating_add(1);
         let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version)
@@ -374,14 +379,14 @@ impl FreezeHandle {
 
         let before = std::mem::replace(&mut orders.published, view.list(now));
         self.0
-            .post
+            .transport
             .metrics()
             .frozen_scopes
             .set(i64::try_from(orders.published.len()).unwrap_or(i64::MAX));
         self.0.views.send_replace(view);
 
         log_changes(
-            self.0.post.journal(),
+            self.0.transport.journal(),
             &before,
             &orders.published,
             orders.last_thaw.as_ref(),
@@ -463,7 +468,7 @@ pub(super) async fn run(freezes: FreezeHandle, stop: CancellationToken) {
     loop {
         freezes.refresh();
         freezes.resend();
-        let now = freezes.0.post.now();
+        let now = freezes.0.transport.now();
         let until_end = freezes
             .next_change(now)
             .map(|end| Duration::from_micros(u64::try_from(end.since_us(now)).unwrap_or(0)));

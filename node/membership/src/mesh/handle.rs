@@ -22,8 +22,8 @@ use crate::event_log::EventLog;
 use crate::health::HealthHandle;
 use crate::sectors::SectorHandle;
 
-/// A mesh with more nodes is large, even if it has few sectors. Fetching a sector costs a signature
-/// check per host.
+/// A mesh with more nodes than this counts as large, even if it has few sectors. Fetching a sector
+/// costs a signature check per host.
 const FEW_NODES: usize = 128;
 /// How long a private mesh waits for a fresh registry, before it uses its last copy.
 const REGISTRY_WAIT: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ const REGISTRY_WAIT: Duration = Duration::from_secs(2);
 /// A handle to this node's view of the mesh. Clones share the same state.
 #[derive(Clone)]
 pub struct MeshHandle {
-    post: MeshTransport,
+    transport: MeshTransport,
     sectors: SectorHandle,
     freezes: FreezeHandle,
     trends: SharedTrends,
@@ -41,13 +41,13 @@ pub struct MeshHandle {
 
 impl MeshHandle {
     pub(super) fn new(
-        post: MeshTransport,
+        transport: MeshTransport,
         sectors: SectorHandle,
         freezes: FreezeHandle,
         trends: SharedTrends,
     ) -> Self {
         Self {
-            post,
+            transport,
             sectors,
             freezes,
             trends,
@@ -73,26 +73,26 @@ impl MeshHandle {
     }
 
     pub fn me(&self) -> NodeId {
-        self.post.me()
+        self.transport.me()
     }
 
     /// Returns the current mesh time without blocking.
     pub fn now(&self) -> TimeUs {
-        self.post.now()
+        self.transport.now()
     }
 
     pub fn clock(&self) -> &MeshClock {
-        self.post.clock()
+        self.transport.clock()
     }
 
     /// Returns the nodes, agents and sectors recorded on the ledger.
     pub fn roster(&self) -> Arc<Roster> {
-        self.post.roster().load()
+        self.transport.roster().load()
     }
 
     /// Returns the client that encodes envelopes and sends messages on the "control" lane.
     pub const fn post(&self) -> &MeshTransport {
-        &self.post
+        &self.transport
     }
 
     /// Returns the handle for the operating mode and circuit breakers.
@@ -102,7 +102,7 @@ impl MeshHandle {
 
     /// Returns the node's event log.
     pub fn journal(&self) -> &EventLog {
-        self.post.journal()
+        self.transport.journal()
     }
 
     /// Returns the handle for sector state.
@@ -164,7 +164,7 @@ impl MeshHandle {
     pub fn is_small(&self) -> bool {
         let roster = self.roster();
         roster.sectors.len() <= FEW_SECTORS && roster.nodes.len() <= FEW_NODES
-            || self.post.roster().role_of(self.me()).is_none()
+            || self.transport.roster().role_of(self.me()).is_none()
     }
 
     /// Returns a registry with agents that match `search`. It may contain other agents too.
@@ -192,8 +192,9 @@ impl MeshHandle {
         }
     }
 
-    /// Like [`Self::search`], for placing tasks and model calls. A private mesh needs no quorum for
-    /// it: the result also has the agents of reachable members whose heartbeats are not committed.
+    /// Like [`Self::search`], for placing tasks and model calls. In a private mesh, this works
+    /// without a quorum: the result also has the agents of reachable members whose heartbeats are
+    /// not committed.
     pub async fn find_hosts(
         &self,
         search: &Search,
@@ -208,7 +209,9 @@ impl MeshHandle {
         let registry = tokio::time::timeout(REGISTRY_WAIT, fresh)
             .await
             .unwrap_or_else(|_| self.registry());
-        self.member_reports.complete(&self.post, registry).await
+        self.member_reports
+            .complete(&self.transport, registry)
+            .await
     }
 
     /// Returns the reasons why this node is not ready, one sentence each. The list is empty if the
@@ -280,16 +283,16 @@ impl MeshHandle {
     /// volunteers.
     pub fn gone(&self) -> Vec<String> {
         let now = self.now();
-        let of = |sector| {
+        let describe_sector = |sector| {
             let mut gone = self.sectors.registry().gone(sector, now);
-            gone.retain(|gone| !self.post.roster().may_be_absent(gone.host));
+            gone.retain(|gone| !self.transport.roster().may_be_absent(gone.host));
             offline_hosts_message(sector, &gone, now)
         };
         self.sectors
             .registry()
             .own()
             .into_iter()
-            .filter_map(of)
+            .filter_map(describe_sector)
             .collect()
     }
 }
@@ -302,7 +305,7 @@ fn offline_hosts_message(sector: SectorId, gone: &[GoneHost], now: TimeUs) -> Op
         return None;
     }
 
-    let word = |host: &GoneHost| {
+    let describe_host = |host: &GoneHost| {
         let ms = u64::try_from(now.since_us(host.last_heartbeat) / 1_000).unwrap_or(0);
         format!("node {} for {}", host.host, SpanMs(ms))
     };
@@ -310,7 +313,7 @@ fn offline_hosts_message(sector: SectorId, gone: &[GoneHost], now: TimeUs) -> Op
         .iter()
         .map(|host| host.agents)
         .fold(0, u32::saturating_add);
-    let named: Vec<String> = gone.iter().take(NAMED_MAX).map(word).collect();
+    let named: Vec<String> = gone.iter().take(NAMED_MAX).map(describe_host).collect();
     let more = match gone.len().saturating_sub(named.len()) {
         0 => String::new(),
         more => format!(" and {more} more"),

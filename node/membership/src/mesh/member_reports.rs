@@ -1,7 +1,7 @@
 //! Service discovery without a quorum, for private meshes.
 //!
-//! A node asks the members directly for their agents whenever the registry cannot speak for them.
-//! The answers become part of an ordinary [`RegistryView`], so tasks and model calls apply freezes,
+//! A node asks the members directly for their agents whenever the registry may be out of date. The
+//! answers become part of an ordinary [`RegistryView`], so tasks and model calls apply freezes,
 //! breakers and quarantines to them as usual.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,11 +23,11 @@ use crate::sectors::registrations;
 
 /// The members are asked again after this time.
 const REFRESH_US: i64 = 1_000_000;
-/// A search waits for their answers only if the last ones are older than this.
+/// A search waits for new answers only if the last round of requests is older than this.
 const STALE_US: i64 = 10_000_000;
 /// How long a search waits for a member. A later answer serves the next search.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
-/// The same for a member that did not answer the last time, and is probably still offline.
+/// Shorter wait for a member that did not answer the last request, and is probably still offline.
 const OFFLINE_WAIT: Duration = Duration::from_millis(200);
 
 /// The reports that this node has fetched from members.
@@ -42,24 +42,24 @@ impl MemberReports {
     /// Completes `registry` with the reports of the members for which it may be wrong.
     pub(super) async fn complete(
         self: &Arc<Self>,
-        post: &MeshTransport,
+        transport: &MeshTransport,
         registry: Arc<RegistryView>,
     ) -> Arc<RegistryView> {
-        let members = unconfirmed_members(post, &registry);
+        let members = unconfirmed_members(transport, &registry);
         if !members.is_empty() {
-            self.refresh(post, members).await;
+            self.refresh(transport, members).await;
         }
-        self.add_answers(post, registry)
+        self.add_answers(transport, registry)
     }
 
     /// Adds the members' unexpired reports to `registry`.
     fn add_answers(
         &self,
-        post: &MeshTransport,
+        transport: &MeshTransport,
         mut registry: Arc<RegistryView>,
     ) -> Arc<RegistryView> {
-        let roster = post.roster().load();
-        let now = post.now();
+        let roster = transport.roster().load();
+        let now = transport.now();
         let mut answers = self.answers.lock();
         // An expired report is dropped, but a failure is remembered for `OFFLINE_WAIT`.
         answers.retain(|host, answer| {
@@ -81,9 +81,9 @@ impl MemberReports {
     }
 
     /// Asks `members` for their reports, unless another search has just done so.
-    async fn refresh(self: &Arc<Self>, post: &MeshTransport, members: BTreeSet<NodeId>) {
+    async fn refresh(self: &Arc<Self>, transport: &MeshTransport, members: BTreeSet<NodeId>) {
         let mut last_round = self.last_round.lock().await;
-        let round_age_us = last_round.map_or(i64::MAX, |at| age_us(at, post.now()));
+        let round_age_us = last_round.map_or(i64::MAX, |at| age_us(at, transport.now()));
         if round_age_us < REFRESH_US {
             return;
         }
@@ -92,13 +92,16 @@ impl MemberReports {
         let mut requests = Vec::new();
         for host in members {
             let wait = self.wait_for(host);
-            let request = spawn("member-reports", Arc::clone(self).ask(post.clone(), host));
+            let request = spawn(
+                "member-reports",
+                Arc::clone(self).ask(transport.clone(), host),
+            );
             requests.push(timeout(wait, request));
         }
         if round_age_us >= STALE_US {
             join_all(requests).await;
         }
-        *last_round = Some(post.now());
+        *last_round = Some(transport.now());
     }
 
     fn wait_for(&self, host: NodeId) -> Duration {
@@ -108,10 +111,13 @@ impl MemberReports {
         }
     }
 
-    async fn ask(self: Arc<Self>, post: MeshTransport, host: NodeId) {
-        let asked_at = post.now();
-        let reports = match post.ask(host, GetReports).await {
-            Ok(reports) => reports.into_iter().map(|it| (it.agent, it)).collect(),
+    async fn ask(self: Arc<Self>, transport: MeshTransport, host: NodeId) {
+        let asked_at = transport.now();
+        let reports = match transport.ask(host, GetReports).await {
+            Ok(reports) => reports
+                .into_iter()
+                .map(|report| (report.agent, report))
+                .collect(),
             Err(error) => {
                 tracing::debug!(%host, %error, "cannot fetch a member's agent reports");
                 BTreeMap::new()
@@ -122,7 +128,7 @@ impl MemberReports {
         let mut answers = self.answers.lock();
         let is_superseded = answers
             .get(&host)
-            .is_some_and(|known| (asked_at..=post.now()).contains(&known.asked_at));
+            .is_some_and(|stored| (asked_at..=transport.now()).contains(&stored.asked_at));
         if !is_superseded {
             answers.insert(host, DirectReports { asked_at, reports });
         }
@@ -131,9 +137,9 @@ impl MemberReports {
 
 /// Returns the other members for which the registry may be wrong: all in a stalled sector, and
 /// those that are connected but count as offline, as after a restart.
-fn unconfirmed_members(post: &MeshTransport, registry: &RegistryView) -> BTreeSet<NodeId> {
-    let roster = post.roster().load();
-    let now = post.now();
+fn unconfirmed_members(transport: &MeshTransport, registry: &RegistryView) -> BTreeSet<NodeId> {
+    let roster = transport.roster().load();
+    let now = transport.now();
     let stalled: BTreeSet<SectorId> = roster
         .sectors
         .keys()
@@ -147,7 +153,7 @@ fn unconfirmed_members(post: &MeshTransport, registry: &RegistryView) -> BTreeSe
 
     let mut members = BTreeSet::new();
     for host in roster.nodes.keys().copied() {
-        if host == post.me() || roster.is_removed(host) {
+        if host == transport.me() || roster.is_removed(host) {
             continue;
         }
         let is_stalled = roster
@@ -157,14 +163,14 @@ fn unconfirmed_members(post: &MeshTransport, registry: &RegistryView) -> BTreeSe
             .sectors()
             .filter_map(|view| view.host(host))
             .any(|heartbeat| heartbeat.is_live(now));
-        if is_stalled || (!is_live && post.reaches(host)) {
+        if is_stalled || (!is_live && transport.reaches(host)) {
             members.insert(host);
         }
     }
     members
 }
 
-/// Mesh time can step backwards, which also makes a timestamp old.
+/// Returns the absolute distance from `at` to `now`, because mesh time can step backwards.
 const fn age_us(at: TimeUs, now: TimeUs) -> i64 {
     now.since_us(at).saturating_abs()
 }

@@ -6,8 +6,8 @@
 //! - [`MeshService`] starts the background loops from [`MeshParts`].
 //! - [`MeshHandle`] is the entry point for other services: it finds agents, places tasks and looks
 //!   up leaders.
-//! - [`MeshClock`](crate::control::MeshClock) provides mesh time, synchronised with the first
-//!   available validator.
+//! - [`MeshClock`](crate::control::MeshClock) provides mesh time, synchronised with validators or
+//!   hubs.
 //! - [`FreezeHandle`] applies and gossips freeze commands before the ledger records them.
 //! - [`MeshTransport`](crate::control::MeshTransport) sends and receives messages on the "control"
 //!   lane.

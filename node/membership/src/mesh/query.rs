@@ -9,7 +9,7 @@ use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, Record, RegistryView, Search, Summary};
 
 use super::handle::MeshHandle;
-use super::status::word;
+use super::status::state_name;
 
 /// The grouping level for statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ fn found_row(record: &Record, owner: AccountId, state: AgentState) -> FoundRow {
         cluster: record.cluster,
         capabilities: record.capabilities.names().map(str::to_owned).collect(),
         skill: Skill::of(record.capabilities),
-        state: word(state).to_owned(),
+        state: state_name(state).to_owned(),
         score: record.score,
         z_us: record.z_us,
         reliability_ppm: record.reliability_ppm,

@@ -86,7 +86,7 @@ impl MeshService {
         let inbox = control.accept(lanes::CONTROL)?;
 
         let context = ledger.context();
-        let post = MeshTransportParts {
+        let transport = MeshTransportParts {
             me,
             context,
             key,
@@ -94,9 +94,9 @@ impl MeshService {
             roster,
             metrics,
         };
-        let (post, local) = MeshTransport::new(post);
+        let (transport, local) = MeshTransport::new(transport);
         let sectors = SectorService::start(SectorParts {
-            post: post.clone(),
+            transport: transport.clone(),
             groups,
             is_left_behind,
             sli_store,
@@ -104,11 +104,11 @@ impl MeshService {
             stop: stop.clone(),
         });
 
-        let freezes = FreezeHandle::new(Arc::clone(&ledger), post.clone());
+        let freezes = FreezeHandle::new(Arc::clone(&ledger), transport.clone());
         let lead_relays = HeartbeatRelays::default();
         let (host_signals, signals) = mpsc::channel(HOST_SIGNALS);
         let dispatcher = Dispatcher {
-            post: post.clone(),
+            transport: transport.clone(),
             sectors: sectors.clone(),
             ledger: Arc::clone(&ledger),
             reports: Arc::clone(&reports),
@@ -127,15 +127,20 @@ impl MeshService {
 
         spawn_restarted(
             "lead",
-            (lead_relays, post.clone(), sectors.clone(), stop.clone()),
-            |(lead_relays, post, sectors, stop)| {
-                Box::pin(run_lead(lead_relays, post, sectors, stop))
+            (
+                lead_relays,
+                transport.clone(),
+                sectors.clone(),
+                stop.clone(),
+            ),
+            |(lead_relays, transport, sectors, stop)| {
+                Box::pin(run_lead(lead_relays, transport, sectors, stop))
             },
         );
         spawn_restarted(
             "mesh-clock",
-            (ledger, post.clone(), stop.clone()),
-            move |(ledger, post, stop)| Box::pin(clock::run(me, &**ledger, post, stop)),
+            (ledger, transport.clone(), stop.clone()),
+            move |(ledger, transport, stop)| Box::pin(clock::run(me, &**ledger, transport, stop)),
         );
 
         // A node that restarts during a freeze must know of it before its tasks resume.
@@ -149,15 +154,19 @@ impl MeshService {
         );
 
         let host = (
-            post.clone(),
+            transport.clone(),
             sectors.clone(),
             reports,
             signals,
             stop.clone(),
         );
-        let host = spawn_restarted("host", host, |(post, sectors, reports, signals, stop)| {
-            Box::pin(run_host(post, sectors, reports, signals, stop))
-        });
+        let host = spawn_restarted(
+            "host",
+            host,
+            |(transport, sectors, reports, signals, stop)| {
+                Box::pin(run_host(transport, sectors, reports, signals, stop))
+            },
+        );
 
         let trends = SharedTrends::default();
         spawn_restarted(
@@ -166,7 +175,7 @@ impl MeshService {
             |(trends, sectors, stop)| Box::pin(trends::run(trends, sectors, stop)),
         );
 
-        let handle = MeshHandle::new(post, sectors, freezes, trends);
+        let handle = MeshHandle::new(transport, sectors, freezes, trends);
         Ok(Self {
             handle,
             control,

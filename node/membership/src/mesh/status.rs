@@ -34,7 +34,7 @@ pub struct AgentFilter {
 /// The state name for an agent without a report from its host.
 const UNREPORTED: &str = "unreported";
 
-pub(super) const fn word(state: AgentState) -> &'static str {
+pub(super) const fn state_name(state: AgentState) -> &'static str {
     match state {
         AgentState::Active => "active",
         AgentState::Degraded => "degraded",
@@ -88,12 +88,12 @@ impl MeshHandle {
             Some(limit) if filter.state.is_none() => limit,
             _ => usize::MAX,
         };
-        // Any attached agent may turn out to be detached, so only the others are certain to fill a
-        // row.
+        // Take enough agents to fill `limit` rows. An attached agent may turn out to be detached,
+        // so only the other agents count towards the limit.
         let certain = wanted
             .clone()
             .enumerate()
-            .filter(|(_, it)| !it.capabilities.contains(Capabilities::ATTACHED));
+            .filter(|(_, agent)| !agent.capabilities.contains(Capabilities::ATTACHED));
         let needed = certain
             .map(|(place, _)| place)
             .nth(limit)
@@ -118,7 +118,7 @@ impl MeshHandle {
         rows.take(filter.limit.unwrap_or(usize::MAX)).collect()
     }
 
-    /// Returns the ids that only await reuse, according to local state.
+    /// Returns the ids of detached agents, which are free for reuse, according to local state.
     pub fn detached(&self, roster: &Roster) -> BTreeSet<AgentId> {
         roster
             .agents
@@ -188,7 +188,7 @@ impl MeshHandle {
             processing_us_p50: record.map(|record| record.impedance.processing_p50_us),
             load: record.map(|record| record.impedance.load),
             state: record
-                .map_or(UNREPORTED, |record| word(view.state(record, now)))
+                .map_or(UNREPORTED, |record| state_name(view.state(record, now)))
                 .to_owned(),
             frozen: freezes.is_stopped(agent.id, agent.capabilities, agent.cluster, now),
             emulated: is_emulated(agent),

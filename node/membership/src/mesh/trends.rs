@@ -87,11 +87,11 @@ fn answer(history: &History, resolution: Resolution, now: TimeUs) -> HistoryAnsw
 
 /// Samples the registry for history and SLIs until stopped.
 pub(super) async fn run(trends: &SharedTrends, sectors: &SectorHandle, stop: &CancellationToken) {
-    let mut figures = Box::pin(sectors.slis().record());
+    let mut record_slis = Box::pin(sectors.slis().record());
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            () = &mut figures => return,
+            () = &mut record_slis => return,
             () = shared_tick::sleep(POLL_INTERVAL) => {}
         }
         trends.sample(sectors, sectors.post().now());

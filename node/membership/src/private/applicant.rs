@@ -17,7 +17,7 @@ use super::token::InvitationToken;
 use super::wire::{Apply, Check, Decision, Membership};
 use crate::probe::network_name;
 
-/// Timeout for finding out who else answers at the members' addresses.
+/// Timeout for checking whether nodes with other keys answer at the members' addresses.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of one attempt to join.
@@ -68,8 +68,8 @@ impl Applicant<'_> {
             let (control, _events) = mesh30k_p2p::spawn(config).map_err(io::Error::other)?;
 
             let admission = self.ask_all(&control).await;
-            // Close the connections, or the members would take the node's first ones for
-            // duplicates.
+            // Close the connections. Otherwise the members would reject the new node's first
+            // connections as duplicates.
             control.shutdown().await;
             Ok(admission)
         });
@@ -111,7 +111,10 @@ impl Applicant<'_> {
                     incompatible = Some(versions);
                     continue;
                 }
-                Some(Err(_)) => continue,
+                Some(Err(error)) => {
+                    tracing::debug!(%error, "a member in the token did not answer");
+                    continue;
+                }
                 None => match on_other_branch.pop() {
                     Some(peer) => peer,
                     None => break,
@@ -148,11 +151,11 @@ impl Applicant<'_> {
             .flat_map(|contact| &contact.addresses)
             .map(|address| control.dial(address.clone()));
         let _ = tokio::time::timeout(STRANGER_TIMEOUT, join_all(dials)).await;
-        let found = control.guests();
-        found.len() >= contacts.len()
-            && found
+        let guests = control.guests();
+        guests.len() >= contacts.len()
+            && guests
                 .iter()
-                .all(|node| contacts.iter().all(|it| it.peer != node.peer))
+                .all(|node| contacts.iter().all(|contact| contact.peer != node.peer))
     }
 
     async fn ask(&self, control: &Control, peer: PeerId) -> Result<Admission, RequestError> {

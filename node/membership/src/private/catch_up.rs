@@ -17,9 +17,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::wire::{Check, Membership};
 
-/// A member whose dials fail for this long counts as away.
+/// A member whose dials fail for this long counts as offline.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same while a dial is pending. Connecting takes about five round trips.
+/// Longer timeout for a member whose dial is still pending. Connecting takes about five round
+/// trips.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(4);
 /// Bounds the delay that a connected member can cause by not answering.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,12 +28,12 @@ const CHECK_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Number of answers to wait for. With two, a removed machine cannot hide its removal by answering
 /// first.
 const ANSWERS_WANTED: usize = 2;
-/// Bounds the delay that an unproven branch can cause.
+/// Maximum wait for the fork choice, if a member reports a branch that is not verified yet.
 const FORK_CHOICE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The wait ends if no block arrives for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Bounds the delay that a false height can cause.
+/// Maximum wait for the missing blocks, because a member could report a false height.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until this node has the final blocks of the members that it can reach. Does nothing on a
@@ -45,7 +46,13 @@ pub async fn catch_up(ledger: &LedgerHandle, control: &Control) {
     let Some(target) = height_of_others(ledger, control).await else {
         return;
     };
-    if timeout(CATCH_UP_TIMEOUT, reach(ledger.reader().finals(), target)).await != Ok(true) {
+    if timeout(
+        CATCH_UP_TIMEOUT,
+        wait_for_height(ledger.reader().finals(), target),
+    )
+    .await
+        != Ok(true)
+    {
         tracing::warn!(%target, "starting before this node has caught up; it may not know of a \
             freeze or a removal");
     }
@@ -105,8 +112,8 @@ async fn height_of(
 
 /// Repeats a request until the member answers or counts as away.
 ///
-/// One failure proves nothing: both nodes dial at a start, and closing the duplicate connection
-/// fails its requests.
+/// A single failure is not conclusive: both nodes dial at start-up, and closing the duplicate
+/// connection fails the requests on it.
 async fn first_answer<F>(
     send: impl Fn() -> F,
     is_connected: impl Fn() -> bool,
@@ -117,13 +124,13 @@ where
     let started = Instant::now();
     let answer = async {
         loop {
-            let patience = match send().await {
+            let give_up_after = match send().await {
                 Ok(membership) => return Some(membership),
                 Err(_) if is_connected() => CHECK_TIMEOUT,
                 Err(RequestError::Timeout { .. }) => DIAL_TIMEOUT,
                 Err(_) => CONNECT_TIMEOUT,
             };
-            if started.elapsed() >= patience {
+            if started.elapsed() >= give_up_after {
                 return None;
             }
             sleep(CHECK_RETRY_PAUSE).await;
@@ -133,7 +140,7 @@ where
 }
 
 /// Returns whether the ledger reaches `target` without stalling.
-async fn reach(mut finals: watch::Receiver<FinalBlockTip>, target: Height) -> bool {
+async fn wait_for_height(mut finals: watch::Receiver<FinalBlockTip>, target: Height) -> bool {
     while finals.borrow_and_update().height < target {
         if !matches!(timeout(STALL_TIMEOUT, finals.changed()).await, Ok(Ok(()))) {
             return false;
@@ -172,7 +179,7 @@ mod tests {
     #[tokio::test]
     async fn start_waits_for_the_last_missed_block() {
         let finals = watch::Sender::new(FinalBlockTip::default());
-        let mut reached = std::pin::pin!(reach(finals.subscribe(), Height(2)));
+        let mut reached = std::pin::pin!(wait_for_height(finals.subscribe(), Height(2)));
         for (height, outcome) in [(1, None), (2, Some(true))] {
             finals.send_modify(|tip| tip.height = Height(height));
             assert_eq!(reached.as_mut().now_or_never(), outcome);

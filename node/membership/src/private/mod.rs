@@ -59,7 +59,7 @@ pub fn start(
     }
 
     let inbox = control.accept(lanes::ADMISSION)?;
-    let kept = (
+    let state = (
         ledger.clone(),
         control.clone(),
         inbox,
@@ -68,7 +68,7 @@ pub fn start(
     );
     spawn_restarted(
         "private-mesh",
-        kept,
+        state,
         |(ledger, control, inbox, removal, stop)| {
             Box::pin(async {
                 let planner = seating::SharedPlanner::default();

@@ -38,8 +38,8 @@ pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> 
     let addresses: Vec<Vec<String>> = members.iter().map(published).collect();
     let all = members.iter().zip(reaches(&addresses));
     let online: Vec<_> = all
-        .filter(|(it, _)| it.is_online)
-        .map(|(it, reach)| (it.node, reach))
+        .filter(|(member, _)| member.is_online)
+        .map(|(member, reach)| (member.node, reach))
         .collect();
 
     let peers = control.peers();
@@ -64,7 +64,12 @@ pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> 
 fn reaches(members: &[Vec<String>]) -> Vec<Option<Reach>> {
     let networks: Vec<BTreeSet<IpAddr>> = members
         .iter()
-        .map(|addresses| addresses.iter().filter_map(|it| ipv6_network(it)).collect())
+        .map(|addresses| {
+            addresses
+                .iter()
+                .filter_map(|address| ipv6_network(address))
+                .collect()
+        })
         .collect();
 
     members
@@ -116,6 +121,7 @@ fn remote_networks(own_ips: &[IpAddr], peer_ips: &[IpAddr]) -> usize {
     remote.collect::<BTreeSet<_>>().difference(&own).count()
 }
 
+/// Returns the only member with the widest reach beyond its LAN, if the others need a relay.
 /// `online` has the widest reach of each member.
 fn choose(online: &[(NodeId, Option<Reach>)], sees_several_networks: bool) -> Option<NodeId> {
     let is_needed = online.len() > 2

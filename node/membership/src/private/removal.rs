@@ -37,8 +37,7 @@ pub struct RemovalWatch {
 enum Standing {
     CanVote,
     CannotVote,
-    /// The member does not regard this node as a member, but its word is not enough to stop this
-    /// node.
+    /// The member does not regard this node as a member, but it is not trusted to stop this node.
     Disputes,
     /// This node was removed.
     ConfirmsRemoval,
@@ -84,12 +83,14 @@ impl RemovalWatch {
             .iter()
             .filter(|(_, standing)| **standing != Standing::CanVote)
             .map(|(node, _)| *node);
-        let me = ledger
-            .reader()
-            .roster()
-            .node_of(&control.local_peer_id())
-            .filter(|_| !can_vote(ledger));
-        others.chain(me).collect()
+        let me = ledger.reader().roster().node_of(&control.local_peer_id());
+        let mut nodes: BTreeSet<NodeId> = others.collect();
+        if let Some(me) = me
+            && !can_vote(ledger)
+        {
+            nodes.insert(me);
+        }
+        nodes
     }
 
     /// Returns once this node's own ledger or an operator says that this node was removed.
@@ -111,7 +112,8 @@ impl RemovalWatch {
                 .values()
                 .all(|standing| *standing == Standing::CanVote);
             let interval_ms = if is_settled {
-                // Blocks arrive on both sides of a fork.
+                // Keep asking at a low rate. Arriving blocks do not prove membership, because both
+                // sides of a fork make blocks.
                 ledger.reader().roster().survey_interval_ms()
             } else {
                 SILENCE_MS
@@ -170,11 +172,17 @@ impl RemovalWatch {
         let round = ledger.reader().read(query::tip)?.round;
         let mut standings = BTreeMap::new();
         for (node, peer, answer) in answers {
-            let Ok(answer) = answer else { continue };
+            let answer = match answer {
+                Ok(answer) => answer,
+                Err(error) => {
+                    tracing::debug!(%node, %error, "member did not answer the membership check");
+                    continue;
+                }
+            };
             let is_trusted = expects_removal || mesh30k_chain::is_known_operator(ledger, peer)?;
             standings.extend(
                 Standing::of(&answer, is_trusted, round, ledger.trust().branch().id())
-                    .map(|it| (node, it)),
+                    .map(|standing| (node, standing)),
             );
         }
 

@@ -24,9 +24,10 @@ use super::server::can_vote;
 use super::wire::{Approve, Check, Membership};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Keeps repeated requests for approval within the rate limit that they share with the probes.
+/// Pause between requests for approval. It keeps them within the rate limit that they share with
+/// the probes.
 const APPROVAL_RETRY: Duration = Duration::from_secs(2);
-/// A member that lacks more blocks is still syncing.
+/// A member that is more blocks behind than this is still syncing, and cannot become a validator.
 const LAG_BLOCKS_MAX: u64 = 32;
 
 /// The planner, which the seating loop updates and the server reads.
@@ -154,8 +155,8 @@ impl Seating<'_> {
         Ok(())
     }
 
-    /// Tries the approval of each of the `others`, so that one validator cannot block a change with
-    /// an invalid one.
+    /// Submits the change with the approval of one of the `others`. It tries each in turn, so that
+    /// one validator cannot block the change with an invalid approval.
     async fn submit_approved(&self, validators: Vec<NodeId>, others: Vec<NodeId>) {
         let request = Approve {
             validators: validators.clone(),
@@ -168,7 +169,9 @@ impl Seating<'_> {
                 .peer_of(node)
                 .filter(|peer| self.control.is_connected(peer));
             let Some(peer) = peer else { continue };
-            if let Ok(approval) = call(self.control, peer, request.clone()).await
+            if let Ok(approval) = call(self.control, peer, request.clone())
+                .await
+                .inspect_err(|error| tracing::debug!(%node, %error, "validator gave no approval"))
                 && self
                     .submit(SeatValidators {
                         validators: validators.clone(),
@@ -203,7 +206,7 @@ impl Seating<'_> {
     async fn probe(&mut self) -> Result<Vec<NodeId>, StateError> {
         let online = candidates(self.ledger, self.control)?
             .into_iter()
-            .filter(|it| it.is_online && !it.is_temporary);
+            .filter(|member| member.is_online && !member.is_temporary);
         let nodes: Vec<NodeId> = online.map(|member| member.node).collect();
         let fit = join_all(nodes.iter().map(|node| self.is_fit(*node))).await;
         self.unfit = nodes

@@ -21,10 +21,11 @@ use super::wire::{APPLY_TIMEOUT, AdmissionRequest, Apply, Approve, Check, Decisi
 /// Maximum number of applications that wait for a block. Only a valid invitation can occupy a
 /// place.
 const PENDING_MAX: usize = 16;
-/// A node whose last block is older may not know a new invitation, so it leaves the decision to
-/// others. An idle ledger makes three blocks in this time.
+/// Maximum age of the last block for deciding on an application. A node that is further behind may
+/// not know a new invitation. An idle ledger makes three blocks in this time.
 const CURRENT_MS: u64 = 15_000;
-/// A new member soon validates, and would delay the ledger if its clock were further off.
+/// Maximum clock difference of an applicant. A new member may soon become a validator, and a wrong
+/// clock would then delay the ledger.
 const CLOCKS_APART_MAX_MS: u64 = 10_000;
 
 /// The reason why this member cannot answer a request. The applicant receives the message, and may
@@ -183,7 +184,7 @@ async fn apply(
     }
 
     let admitted = || Decision::Admitted(Box::new(ledger.reader().genesis().clone()));
-    // The roster follows the state a moment later, so read the state.
+    // Read the ledger state and not the roster, which is updated a moment later.
     let is_member = || {
         ledger
             .reader()
@@ -200,7 +201,8 @@ async fn apply(
     }
 
     let verdict = ledger.reader().read(|state| admit.check(state, now))?;
-    // A removed machine sets its files aside after this answer, so only a valid invitation gets it.
+    // `Decision::Removed` makes the machine move its files aside, so send it only for a valid
+    // invitation.
     let is_invited = matches!(
         verdict,
         Ok(()) | Err(Rejection::AlreadyDone(Done::KeyRetired(_)))
@@ -247,8 +249,8 @@ fn check_clock(applicant: TimeMs, now: TimeMs) -> Result<(), Undecided> {
     })
 }
 
-/// Refuses an application, or postpones it if it lacks only a place that a temporary member will
-/// free.
+/// Refuses an application. If the mesh is only full and has a temporary member, postpones it
+/// instead.
 fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Decision, Undecided> {
     if let Rejection::TooMany {
         what: Limit::Members,

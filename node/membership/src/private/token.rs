@@ -100,10 +100,11 @@ impl InvitationToken {
 
     /// Returns the addresses of all contacts, each ending in `/p2p/PEER`.
     pub fn addresses(&self) -> impl Iterator<Item = String> {
-        self.contacts.iter().flat_map(|it| {
-            it.addresses
+        self.contacts.iter().flat_map(|contact| {
+            contact
+                .addresses
                 .iter()
-                .map(|address| format!("{address}/p2p/{}", it.peer))
+                .map(|address| format!("{address}/p2p/{}", contact.peer))
         })
     }
 }
@@ -126,11 +127,11 @@ impl fmt::Display for InvitationToken {
             ..
         } = *self;
 
-        let contact = |it: &Contact| EncodedContact {
-            name: it.name.clone(),
-            is_operator: it.is_operator,
-            peer: it.peer.to_bytes(),
-            addresses: it.addresses.iter().map(Multiaddr::to_vec).collect(),
+        let contact = |contact: &Contact| EncodedContact {
+            name: contact.name.clone(),
+            is_operator: contact.is_operator,
+            peer: contact.peer.to_bytes(),
+            addresses: contact.addresses.iter().map(Multiaddr::to_vec).collect(),
         };
         let contacts = self.contacts.iter().map(contact).collect();
 
@@ -173,7 +174,7 @@ impl FromStr for InvitationToken {
             .map_err(|_| TokenError::Damaged)?;
         let (bytes, _) = bytes
             .split_last_chunk()
-            .filter(|(it, sum)| checksum(it) == **sum)
+            .filter(|(body, sum)| checksum(body) == **sum)
             .ok_or(TokenError::Damaged)?;
 
         let TokenFormat::First(token) =

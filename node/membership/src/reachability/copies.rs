@@ -2,7 +2,7 @@
 //! cloning of a virtual machine.
 //!
 //! The copies have the same peer id, so they never connect to each other. Instead, each process
-//! checks in at a witness with a random instance number. A restart never brings a number back. If
+//! checks in at a witness with a random instance number, which is new after each restart. If
 //! the witness sees A, then B, and then A again, both processes have run at the same time.
 //!
 //! A witness may lie, so its report only causes a warning.
@@ -20,8 +20,8 @@ use tokio::sync::watch;
 
 use super::wire::CheckIn;
 
-/// Pauses between check-ins. They begin again after a lost connection, which a copy causes when it
-/// connects.
+/// Backoff between check-ins. It resets when the connection to the witness is lost, because a copy
+/// that connects displaces this node's connection.
 const PAUSES: Backoff = Backoff::new(Duration::from_secs(4), Duration::from_secs(600));
 /// Time for which a report is shown. It exceeds the longest pause.
 const SHOWN_MS: u64 = 15 * 60_000;
@@ -130,7 +130,10 @@ fn choose_witness(ledger: &LedgerHandle, control: &Control) -> Option<(NodeId, P
 }
 
 async fn check_in(control: &Control, peer: PeerId, instance: u64) -> Option<bool> {
-    call(control, peer, CheckIn { instance }).await.ok()
+    call(control, peer, CheckIn { instance })
+        .await
+        .inspect_err(|error| tracing::debug!(%peer, %error, "check-in at the witness failed"))
+        .ok()
 }
 
 async fn disconnected(control: &Control, peer: PeerId) {

@@ -21,7 +21,7 @@ impl Reachability {
     /// Evaluates the dial-back responses. `own` lists the node's interface addresses. Returns
     /// `None` if there are no responses.
     pub(super) fn of(
-        question: &DialBackRequest,
+        request: &DialBackRequest,
         answers: &[DialBackResponse],
         own: &[IpAddr],
     ) -> Option<Self> {
@@ -33,7 +33,7 @@ impl Reachability {
             .filter(|answer| answer.is_reached)
             .min_by_key(is_ipv6);
         let addresses = reached
-            .map(|answer| question.addresses(answer.observed))
+            .map(|answer| request.addresses(answer.observed))
             .unwrap_or_default();
         if answers.is_empty() {
             return None;

@@ -30,15 +30,19 @@ pub struct LocalAddress {
 /// other network. An interface often has many temporary IPv6 addresses, so only the lowest of each
 /// /64 is listed.
 pub fn local_addresses(listen: &[String]) -> Vec<LocalAddress> {
-    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-    let usable = interfaces
-        .iter()
-        .filter(|one| one.is_oper_up() || one.is_loopback() || is_vpn(&one.name));
+    let interfaces = if_addrs::get_if_addrs()
+        .inspect_err(|error| tracing::debug!(%error, "cannot list the network interfaces"))
+        .unwrap_or_default();
+    let usable = interfaces.iter().filter(|interface| {
+        interface.is_oper_up() || interface.is_loopback() || is_vpn(&interface.name)
+    });
     let all: Vec<(&str, IpAddr)> = interfaces
         .iter()
-        .map(|one| (one.name.as_str(), one.ip()))
+        .map(|interface| (interface.name.as_str(), interface.ip()))
         .collect();
-    let usable: Vec<(&str, IpAddr)> = usable.map(|one| (one.name.as_str(), one.ip())).collect();
+    let usable: Vec<(&str, IpAddr)> = usable
+        .map(|interface| (interface.name.as_str(), interface.ip()))
+        .collect();
 
     // Some virtual interfaces never report that they are up.
     expand(
@@ -52,7 +56,7 @@ pub fn local_addresses(listen: &[String]) -> Vec<LocalAddress> {
 }
 
 fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress> {
-    let mut found = Vec::new();
+    let mut candidates = Vec::new();
     for address in listen
         .iter()
         .filter_map(|text| text.parse::<Multiaddr>().ok())
@@ -64,27 +68,27 @@ fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress>
             let same_family = interfaces
                 .iter()
                 .filter(|(_, ip)| ip.is_ipv4() == bound.is_ipv4());
-            found.extend(same_family.map(|&(name, ip)| (name, ip, port)));
+            candidates.extend(same_family.map(|&(name, ip)| (name, ip, port)));
         } else {
             let name = interfaces
                 .iter()
                 .find(|(_, ip)| *ip == bound)
                 .map_or("", |(name, _)| *name);
-            found.push((name, bound, port));
+            candidates.push((name, bound, port));
         }
     }
 
-    found.retain(|(_, ip, _)| !is_link_local(*ip));
-    if found
+    candidates.retain(|(_, ip, _)| !is_link_local(*ip));
+    if candidates
         .iter()
         .any(|(name, ip, _)| !ip.is_loopback() && !is_bridge(name))
     {
-        found.retain(|(name, ..)| !is_bridge(name));
+        candidates.retain(|(name, ..)| !is_bridge(name));
     }
 
-    found.sort_by_key(|(_, ip, _)| *ip);
+    candidates.sort_by_key(|(_, ip, _)| *ip);
     let mut listed = BTreeSet::new();
-    found.retain(|(_, ip, port)| listed.insert((without_interface_id(*ip), *port)));
+    candidates.retain(|(_, ip, port)| listed.insert((without_interface_id(*ip), *port)));
 
     let local = |(name, ip, port)| {
         let scope = if is_vpn(name) {
@@ -98,7 +102,7 @@ fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress>
             scope,
         }
     };
-    let mut addresses: Vec<LocalAddress> = found.into_iter().map(local).collect();
+    let mut addresses: Vec<LocalAddress> = candidates.into_iter().map(local).collect();
     addresses.sort_by_key(|address| {
         (
             Reverse(address.scope),
@@ -113,15 +117,18 @@ fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress>
 /// counts as an internet address.
 pub fn address_rows(others: &[String], local: &[LocalAddress]) -> Vec<AddressRow> {
     let mut rows: Vec<AddressRow> = Vec::new();
-    for address in others.iter().chain(local.iter().map(|one| &one.multiaddr)) {
+    for address in others
+        .iter()
+        .chain(local.iter().map(|entry| &entry.multiaddr))
+    {
         if rows.iter().all(|row| row.address != *address) {
-            let known = local
+            let local_scope = local
                 .iter()
-                .find(|one| one.multiaddr == *address)
-                .map(|one| one.scope);
+                .find(|entry| entry.multiaddr == *address)
+                .map(|entry| entry.scope);
             rows.push(AddressRow {
                 address: address.clone(),
-                scope: known.unwrap_or_else(|| scope_of_text(address)),
+                scope: local_scope.unwrap_or_else(|| scope_of_text(address)),
             });
         }
     }
@@ -129,9 +136,9 @@ pub fn address_rows(others: &[String], local: &[LocalAddress]) -> Vec<AddressRow
     rows
 }
 
-/// Selects up to `max` of the `rows` from [`address_rows`]: the widest ones, but always one on the
-/// LAN. A loopback address is used only if there is no other. Routers often block IPv6, so all IPv6
-/// addresses but the first come last.
+/// Selects up to `max` of the `rows` from [`address_rows`]. It prefers the widest scope, but always
+/// includes one LAN address. A loopback address is used only if there is no other. Routers often
+/// block IPv6, so all IPv6 addresses but the first come last.
 pub fn best_addresses(mut rows: Vec<AddressRow>, max: usize) -> Vec<String> {
     if rows.iter().any(|row| row.scope != AddressScope::Machine) {
         rows.retain(|row| row.scope != AddressScope::Machine);

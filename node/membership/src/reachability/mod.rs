@@ -65,8 +65,8 @@ const ASK_SOON: Duration = Duration::from_millis(250);
 const ASK_AGAIN: Duration = Duration::from_secs(4);
 /// Interval while the result is stable.
 const ASK_EVERY: Duration = Duration::from_secs(60);
-/// Interval for an ordinary node or a member whose result is stable. A new address breaks its
-/// connections, which causes a check.
+/// Interval for an ordinary node or a private member whose result is stable. It can be long,
+/// because a change of address breaks the node's connections, which triggers a check.
 const ASK_SELDOM: Duration = Duration::from_secs(600);
 
 /// Watches the latest dial-back result. It is `None` until a validator has answered.
@@ -88,31 +88,31 @@ pub fn start(
     settings: &P2pSettings,
     stop: &CancellationToken,
 ) -> Result<(ReachabilityWatch, CopyWatch), AcceptError> {
-    let (found, findings) = watch::channel(None);
+    let (results, findings) = watch::channel(None);
     let announced = settings.announce.clone();
     let may_map_ports = settings.port_mapping;
-    let asker = DialBackClient {
+    let client = DialBackClient {
         ledger: ledger.clone(),
         control: control.clone(),
         announced,
         may_map_ports,
-        found,
+        results,
     };
 
     let (reports, copy_reports) = watch::channel(None);
-    let kept = (
-        asker,
+    let state = (
+        client,
         reports,
         control.accept(lanes::DIAL_BACK)?,
         stop.clone(),
     );
-    spawn_restarted("reachability", kept, |(asker, reports, inbox, stop)| {
+    spawn_restarted("reachability", state, |(client, reports, inbox, stop)| {
         Box::pin(async {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = asker.run() => {}
-                () = copies::keep_checking_in(&asker.ledger, &asker.control, reports) => {}
-                () = server::serve(inbox, &asker.ledger, &asker.control) => {}
+                () = client.run() => {}
+                () = copies::keep_checking_in(&client.ledger, &client.control, reports) => {}
+                () = server::serve(inbox, &client.ledger, &client.control) => {}
             }
         })
     });
@@ -136,7 +136,7 @@ struct DialBackClient {
     /// The public addresses configured by the operator, if any.
     announced: Vec<String>,
     may_map_ports: bool,
-    found: watch::Sender<Option<Reachability>>,
+    results: watch::Sender<Option<Reachability>>,
 }
 
 impl DialBackClient {
@@ -146,7 +146,7 @@ impl DialBackClient {
         }
         // Spread nodes across the validators. A node keeps using the same validators while they
         // answer.
-        let mut first = self
+        let mut witness_offset = self
             .control
             .local_peer_id()
             .to_bytes()
@@ -157,10 +157,10 @@ impl DialBackClient {
         let mut refusals = refusal_backoff(getrandom::u64().unwrap_or(0));
 
         loop {
-            let has_witness = self.witnesses(first).is_some();
-            let Some(finding) = self.find(first, &mut mapping).await else {
-                first = first.wrapping_add(1);
-                let is_known = self.found.borrow().is_some();
+            let has_witness = self.witnesses(witness_offset).is_some();
+            let Some(finding) = self.find(witness_offset, &mut mapping).await else {
+                witness_offset = witness_offset.wrapping_add(1);
+                let is_known = self.results.borrow().is_some();
                 let pause = if has_witness {
                     refusals.next_delay()
                 } else {
@@ -199,29 +199,40 @@ impl DialBackClient {
 
     /// Publishes a result. Returns whether it differs from the previous one.
     fn publish(&self, finding: Reachability) -> bool {
-        let is_news = self.found.borrow().as_ref() != Some(&finding);
-        if is_news {
+        let is_changed = self.results.borrow().as_ref() != Some(&finding);
+        if is_changed {
             tracing::info!(reached_at = ?finding.addresses, nat = ?finding.nat, "reachability changed");
-            self.found.send_replace(Some(finding));
+            self.results.send_replace(Some(finding));
         }
-        is_news
+        is_changed
     }
 
     /// Checks reachability, and requests a port mapping if a NAT blocks inbound connections.
     ///
     /// The mapping is kept for as long as validators can dial through it.
-    async fn find(&self, first: usize, kept: &mut Option<PortMapping>) -> Option<Reachability> {
+    async fn find(
+        &self,
+        witness_offset: usize,
+        active_mapping: &mut Option<PortMapping>,
+    ) -> Option<Reachability> {
         if !self.announced.is_empty() {
             return self
-                .measure(first, DialBackRequest::Announced(self.announced.clone()))
+                .measure(
+                    witness_offset,
+                    DialBackRequest::Announced(self.announced.clone()),
+                )
                 .await;
         }
 
-        if let Some(mapping) = *kept {
+        if let Some(mapping) = *active_mapping {
             // If the renewal fails, keep using the mapping. Its lifetime is long enough to survive
             // one lost renewal.
             return self
-                .measure_mapped(first, mapping.ask().await.unwrap_or(mapping), kept)
+                .measure_mapped(
+                    witness_offset,
+                    mapping.ask().await.unwrap_or(mapping),
+                    active_mapping,
+                )
                 .await;
         }
 
@@ -233,15 +244,15 @@ impl DialBackClient {
             .collect();
         let finding = self
             .measure(
-                first,
+                witness_offset,
                 DialBackRequest::Ports(ports.iter().copied().collect()),
             )
             .await?;
 
-        let is_shut_in = finding.addresses.is_empty() && finding.nat != Some(NatKind::None);
+        let is_blocked_by_nat = finding.addresses.is_empty() && finding.nat != Some(NatKind::None);
         if let Some(&port) = ports.first()
             && self.may_map_ports
-            && is_shut_in
+            && is_blocked_by_nat
             && let Some(mapping) = (PortMapping {
                 internal: port,
                 external: port,
@@ -250,7 +261,7 @@ impl DialBackClient {
             .await
         {
             return self
-                .measure_mapped(first, mapping, kept)
+                .measure_mapped(witness_offset, mapping, active_mapping)
                 .await
                 .or(Some(finding));
         }
@@ -259,40 +270,49 @@ impl DialBackClient {
 
     async fn measure_mapped(
         &self,
-        first: usize,
+        witness_offset: usize,
         mapping: PortMapping,
-        kept: &mut Option<PortMapping>,
+        active_mapping: &mut Option<PortMapping>,
     ) -> Option<Reachability> {
-        *kept = Some(mapping);
+        *active_mapping = Some(mapping);
         let finding = self
-            .measure(first, DialBackRequest::Ports(vec![mapping.external]))
+            .measure(
+                witness_offset,
+                DialBackRequest::Ports(vec![mapping.external]),
+            )
             .await?;
-        kept.take_if(|_| finding.addresses.is_empty());
+        if finding.addresses.is_empty() {
+            *active_mapping = None;
+        }
         Some(finding)
     }
 
-    async fn measure(&self, first: usize, question: DialBackRequest) -> Option<Reachability> {
+    async fn measure(
+        &self,
+        witness_offset: usize,
+        request: DialBackRequest,
+    ) -> Option<Reachability> {
         let listening = self.control.listen_addresses();
         let answers = join_all(
-            self.witnesses(first)?
+            self.witnesses(witness_offset)?
                 .into_iter()
-                .map(|peer| self.ask(peer, &question)),
+                .map(|peer| self.ask(peer, &request)),
         )
         .await;
         let answers: Vec<DialBackResponse> = answers.into_iter().flatten().collect();
         Reachability::of(
-            &question,
+            &request,
             &answers,
             &listening.iter().filter_map(ip_of).collect::<Vec<_>>(),
         )
     }
 
-    /// Picks connected validators, or an ordinary node's hubs, starting at index `first`.
+    /// Picks connected validators, or an ordinary node's hubs, starting at index `witness_offset`.
     ///
     /// Only validators in the widest available address scope are used: internet, VPN, LAN,
     /// loopback. A validator on the same LAN could confirm an address that other nodes cannot
     /// reach.
-    fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
+    fn witnesses(&self, witness_offset: usize) -> Option<Vec<PeerId>> {
         let roster = self.ledger.reader().roster();
         let shared = self.ledger.reader().shared_roster();
         let peers: Vec<PeerId> = if shared.hubs().is_ordinary() {
@@ -308,27 +328,30 @@ impl DialBackClient {
         let peers: Vec<PeerInfo> = peers
             .iter()
             .filter_map(|peer| self.control.peer(peer))
-            .filter(|it| !it.is_relayed())
+            .filter(|peer| !peer.is_relayed())
             .collect();
         let scope = |peer: &PeerInfo| scope_of_address(&peer.address);
         let farthest = peers.iter().map(scope).max()?;
         let mut connected: Vec<PeerId> = peers
             .iter()
-            .filter(|it| scope(it) == farthest)
-            .map(|it| it.peer)
+            .filter(|peer| scope(peer) == farthest)
+            .map(|peer| peer.peer)
             .collect();
 
-        let turn = first.checked_rem(connected.len())?;
+        let turn = witness_offset.checked_rem(connected.len())?;
         connected.rotate_left(turn);
         connected.truncate(WITNESSES);
         Some(connected)
     }
 
-    async fn ask(&self, peer: PeerId, question: &DialBackRequest) -> Option<DialBackResponse> {
-        let answer = call(&self.control, peer, question.clone()).await.ok()?;
+    async fn ask(&self, peer: PeerId, request: &DialBackRequest) -> Option<DialBackResponse> {
+        let answer = call(&self.control, peer, request.clone())
+            .await
+            .inspect_err(|error| tracing::debug!(%peer, %error, "dial-back request failed"))
+            .ok()?;
         // If the validator dialled this node by DNS name, it has no observed IP address and cannot
         // test the ports. Discard its answer.
-        (answer.observed.is_some() || matches!(question, DialBackRequest::Announced(_)))
+        (answer.observed.is_some() || matches!(request, DialBackRequest::Announced(_)))
             .then_some(answer)
     }
 }

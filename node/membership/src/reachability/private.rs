@@ -23,8 +23,9 @@ use super::port_mapping::{PortMapping, external_ip};
 use super::wire::{DialBackRequest, DialBackResponse};
 use super::{ASK_AGAIN, ASK_EVERY, ASK_SELDOM, ASK_SOON, DialBackClient, Reachability, WITNESSES};
 
-/// The network from which a witness dials. An IPv6 witness says nothing about a NAT or its port
-/// mapping, even if its address is a public one, as those of neighbours on the LAN often are.
+/// The network from which a witness dials. An IPv6 witness cannot test a NAT or its port mapping.
+/// Its public address does not even show that it is remote, because LAN neighbours often have one
+/// too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Network {
     is_ipv4: bool,
@@ -48,7 +49,8 @@ struct Forwarded {
 
 impl DialBackClient {
     /// Checks reachability every minute, and sooner if the addresses or the witnesses' networks
-    /// change. A node that all witnesses can dial checks seldom, until it has to reconnect.
+    /// change. A node that all witnesses can dial checks only every ten minutes, until a peer
+    /// reconnects.
     pub(super) async fn run_private(&self) {
         let mut forwarded = None;
         let mut checked = None;
@@ -97,12 +99,13 @@ impl DialBackClient {
                     }
                 }
             }
-            let is_known = self.found.borrow().is_some();
+            let is_known = self.results.borrow().is_some();
             shared_tick::sleep(if is_known { ASK_AGAIN } else { ASK_SOON }).await;
         }
     }
 
-    /// Returns `None` if nothing can be said yet.
+    /// Checks reachability from each network. Returns `None` if the node is not listening yet or no
+    /// witness has answered, unless it is the only validator and has no witnesses.
     async fn check(
         &self,
         witnesses: &Witnesses,
@@ -138,12 +141,12 @@ impl DialBackClient {
             } else {
                 None
             };
-            let question =
+            let request =
                 DialBackRequest::Ports(mapped.unwrap_or_else(|| ports.iter().copied().collect()));
             async move {
-                let answers = join_all(peers.iter().map(|peer| self.ask(*peer, &question))).await;
+                let answers = join_all(peers.iter().map(|peer| self.ask(*peer, &request))).await;
                 let answers: Vec<DialBackResponse> = answers.into_iter().flatten().collect();
-                Some((network, Reachability::of(&question, &answers, own)?))
+                Some((network, Reachability::of(&request, &answers, own)?))
             }
         }));
         let findings: BTreeMap<Network, Reachability> =
@@ -170,22 +173,22 @@ impl DialBackClient {
         &self,
         witnesses: &Witnesses,
         local: &[LocalAddress],
-        kept: Option<&Forwarded>,
+        current: Option<&Forwarded>,
     ) -> Option<Forwarded> {
         let is_wanted = self.ledger.health().chain_status().is_validator
             || witnesses.contains_key(&IPV4_INTERNET);
         let is_public = local
             .iter()
-            .any(|one| one.scope == AddressScope::Internet && one.ip.is_ipv4());
+            .any(|address| address.scope == AddressScope::Internet && address.ip.is_ipv4());
         let on_lan = local
             .iter()
-            .find(|one| one.scope == AddressScope::Lan && one.ip.is_ipv4())?;
+            .find(|address| address.scope == AddressScope::Lan && address.ip.is_ipv4())?;
         if !self.may_map_ports || !self.announced.is_empty() || is_public || !is_wanted {
             return None;
         }
 
         let port = port_of(&on_lan.multiaddr.parse().ok()?)?;
-        let mapping = kept
+        let mapping = current
             .map_or(
                 PortMapping {
                     internal: port,
@@ -246,8 +249,8 @@ fn by_network(peers: Vec<PeerInfo>, turn: usize) -> Witnesses {
     witnesses
 }
 
-/// Returns whether the node has an address that is valid in the witnesses' widest network.
-/// Otherwise its owner may open a port at any time.
+/// Returns whether the node has an address that is valid in the witnesses' widest network. If not,
+/// the node keeps checking often, because its owner may open a port at any time.
 fn is_reached_by_all(finding: &Reachability, witnesses: &Witnesses) -> bool {
     let widest_address = finding.addresses.iter().map(|it| scope_of_text(it)).max();
     widest_address >= witnesses.keys().map(|network| network.scope).max()

@@ -20,7 +20,7 @@ const AT_ONCE_MAX: usize = 64;
 
 /// Serves dial-back requests until the network shuts down.
 pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Control) {
-    let places = Arc::new(Semaphore::new(AT_ONCE_MAX));
+    let permits = Arc::new(Semaphore::new(AT_ONCE_MAX));
     let mut check_ins = CheckIns::default();
     while let Some(mut inbound) = inbox.recv().await {
         let Some(message) = decode(&mut inbound) else {
@@ -30,8 +30,8 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
             continue;
         };
 
-        let question = match message {
-            DialBackMessage::Dial(question) => question,
+        let request = match message {
+            DialBackMessage::Dial(request) => request,
             DialBackMessage::CheckIn { instance } => {
                 if let Err(over) = inbound.admit(&access::CHECK_IN.quota) {
                     reply.refuse(&over.to_string());
@@ -64,16 +64,16 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
                 .peer(&inbound.peer)
                 .filter(|peer| !peer.is_relayed())
                 .ok_or("dial-back requires a direct connection, not a relayed one")?;
-            let place = Arc::clone(&places)
+            let place = Arc::clone(&permits)
                 .try_acquire_owned()
                 .map_err(|_| "too many dial-back requests; try another validator or hub")?;
             Ok::<_, String>((peer, (pass, place)))
         };
 
         match admit() {
-            Ok((peer, held)) => drop(supervise::spawn("dial-back", async move {
-                let answer = try_dial_back(&peer, &question).await;
-                drop(held);
+            Ok((peer, permits)) => drop(supervise::spawn("dial-back", async move {
+                let answer = try_dial_back(&peer, &request).await;
+                drop(permits);
                 reply.send(DialBackRequest::answer(&answer));
             })),
             Err(reason) => reply.refuse(&reason),
@@ -81,11 +81,11 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
     }
 }
 
-async fn try_dial_back(peer: &PeerInfo, question: &DialBackRequest) -> DialBackResponse {
+async fn try_dial_back(peer: &PeerInfo, request: &DialBackRequest) -> DialBackResponse {
     let observed = ip_of(&peer.address)
         .zip(port_of(&peer.address))
         .map(SocketAddr::from);
-    let addresses: Vec<Multiaddr> = question
+    let addresses: Vec<Multiaddr> = request
         .addresses(observed)
         .iter()
         .filter_map(|text| text.parse().ok())

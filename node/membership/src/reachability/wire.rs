@@ -10,7 +10,8 @@ requests! {
     /// A request on the "dial-back" lane.
     pub enum DialBackMessage on lanes::DIAL_BACK {
         Dial(DialBackRequest) -> DialBackResponse, within DIAL_BACK_TIMEOUT;
-        /// Records the requester's instance number. The answer is whether it has a second copy.
+        /// Records the requester's instance number. The answer is `true` if a second copy of the
+        /// requester is running.
         CheckIn { instance: u64 } -> bool;
     }
 }

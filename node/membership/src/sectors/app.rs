@@ -104,8 +104,8 @@ impl SectorApp {
 struct UnknownEntry;
 
 impl Application for SectorApp {
-    /// Refuses an entry that a later version may understand. Skipping it would give this voter
-    /// another state.
+    /// Refuses an entry that only a later version understands. Skipping it would make this voter's
+    /// state diverge from the others'.
     fn entry_policy(&self) -> Option<EntryPolicy> {
         Some(Arc::new(|_, entry| match SectorEntry::decode(entry) {
             Err(error) if error.is_unknown_variant() => Err(UnknownEntry.into()),

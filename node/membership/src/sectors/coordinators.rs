@@ -26,7 +26,7 @@ const LEARNED_MAX: usize = 16;
 
 /// The last known coordinator and summary of each sector.
 pub struct Coordinators {
-    post: MeshTransport,
+    transport: MeshTransport,
     changes: Arc<Changes>,
     registry: Arc<LocalRegistry>,
     voter_groups: Arc<VoterGroups>,
@@ -38,13 +38,13 @@ pub struct Coordinators {
 
 impl Coordinators {
     pub(super) fn new(
-        post: MeshTransport,
+        transport: MeshTransport,
         changes: Arc<Changes>,
         registry: Arc<LocalRegistry>,
         voter_groups: Arc<VoterGroups>,
     ) -> Self {
         Self {
-            post,
+            transport,
             changes,
             registry,
             voter_groups,
@@ -65,17 +65,17 @@ impl Coordinators {
     /// Returns the last known coordinator of a sector. Schedules a lookup if none is known, or if
     /// this node is ordinary and so receives no announcements.
     pub(crate) fn find(&self, sector: SectorId) -> Option<Coordinator> {
-        let known = self.get(sector);
-        if known.is_none() || self.post.is_ordinary() {
+        let cached = self.get(sector);
+        if cached.is_none() || self.transport.is_ordinary() {
             self.wanted.lock().insert(sector);
         }
-        known
+        cached
     }
 
     /// Returns a sector's coordinator. An ordinary node first asks a hub, unless the sector is one
     /// of its own.
     pub async fn look_up(&self, sector: SectorId) -> Option<Coordinator> {
-        if self.post.is_ordinary() && !self.registry.own().contains(&sector) {
+        if self.transport.is_ordinary() && !self.registry.own().contains(&sector) {
             self.ask_who_leads(sector).await;
         }
         self.get(sector)
@@ -83,11 +83,14 @@ impl Coordinators {
 
     /// Returns a sector's summary if it is recent. An ordinary node does not follow summaries.
     pub fn recent_summary(&self, sector: SectorId) -> Option<Arc<SectorSummary>> {
-        if self.post.is_ordinary() {
+        if self.transport.is_ordinary() {
             return None;
         }
         let leading = self.leaders.lock().get(sector).cloned()?;
-        leading.recent_summary(self.post.now(), self.post.roster().load().sectors.len())
+        leading.recent_summary(
+            self.transport.now(),
+            self.transport.roster().load().sectors.len(),
+        )
     }
 
     /// Returns the total conflict counts from the latest summary of each sector.
@@ -108,9 +111,9 @@ impl Coordinators {
     /// Returns a sector's known coordinator with its votes.
     pub(super) fn claim_of(&self, sector: SectorId) -> Option<CoordinatorClaim> {
         let leaders = self.leaders.lock();
-        leaders.get(sector).map(|known| CoordinatorClaim {
-            coordinator: known.coordinator,
-            votes: known.votes.clone(),
+        leaders.get(sector).map(|cached| CoordinatorClaim {
+            coordinator: cached.coordinator,
+            votes: cached.votes.clone(),
         })
     }
 
@@ -123,15 +126,15 @@ impl Coordinators {
             return self
                 .leaders
                 .lock()
-                .on_claim(sector, claim.coordinator, self.post.now());
+                .on_claim(sector, claim.coordinator, self.transport.now());
         }
 
-        let roster = self.post.roster().load();
-        // Hubs are not trusted. A claim for a future generation would outrank the voters that
-        // replace them.
+        let roster = self.transport.roster().load();
+        // Hubs are not trusted. If a claim for a future generation were accepted, it would outrank
+        // the claims of the voters that later replace these hubs.
         let is_ahead =
             generation_of(claim.coordinator.term) > members::group_of(&roster, sector).generation;
-        if is_ahead && !self.post.control().is_membership_closed() {
+        if is_ahead && !self.transport.control().is_membership_closed() {
             tracing::debug!(
                 %sector,
                 node = %claim.coordinator.node,
@@ -141,7 +144,7 @@ impl Coordinators {
         }
 
         let voters = members::voter_keys(&roster, sector);
-        if !members::is_elected(claim, sector, self.post.context(), &voters) {
+        if !members::is_elected(claim, sector, self.transport.context(), &voters) {
             tracing::debug!(
                 %sector,
                 node = %claim.coordinator.node,
@@ -160,7 +163,7 @@ impl Coordinators {
         let coordinator = claim.coordinator;
         let mut leaders = self.leaders.lock();
         let before = leaders.get(sector).map(|leading| leading.coordinator);
-        let accepted = leaders.on_claim(sector, coordinator, self.post.now());
+        let accepted = leaders.on_claim(sector, coordinator, self.transport.now());
         if accepted {
             leaders.set_votes(sector, &claim.votes);
         }
@@ -178,7 +181,7 @@ impl Coordinators {
     pub(super) fn on_summary(&self, coordinator: Coordinator, summary: SectorSummary) -> bool {
         self.leaders
             .lock()
-            .on_summary(coordinator, summary, self.post.now())
+            .on_summary(coordinator, summary, self.transport.now())
     }
 
     /// Returns the coordinator to report to a peer.
@@ -186,8 +189,8 @@ impl Coordinators {
     /// After a restart, this node may still be cached as the coordinator. It reports itself only
     /// once it is acting in that role again.
     pub(crate) fn who_leads(&self, sector: SectorId) -> Option<CoordinatorClaim> {
-        self.claim_of(sector).filter(|it| {
-            it.coordinator.node != self.post.me()
+        self.claim_of(sector).filter(|claim| {
+            claim.coordinator.node != self.transport.me()
                 || self.voter_groups.coordinated().contains(&sector)
         })
     }
@@ -196,9 +199,16 @@ impl Coordinators {
     /// ties.
     pub(super) fn voters_to_query(&self, sector: SectorId) -> Vec<NodeId> {
         let leader = self.get(sector).map(|coordinator| coordinator.node);
-        let mut voters: Vec<NodeId> = members::voters(&self.post.roster().load(), sector).to_vec();
-        voters.retain(|voter| *voter != self.post.me());
-        voters.sort_by_key(|voter| (!self.post.reaches(*voter), Some(*voter) != leader, *voter));
+        let mut voters: Vec<NodeId> =
+            members::voters(&self.transport.roster().load(), sector).to_vec();
+        voters.retain(|voter| *voter != self.transport.me());
+        voters.sort_by_key(|voter| {
+            (
+                !self.transport.reaches(*voter),
+                Some(*voter) != leader,
+                *voter,
+            )
+        });
         voters
     }
 
@@ -209,20 +219,20 @@ impl Coordinators {
             return;
         };
 
-        // An ordinary node's hubs know all coordinators. They take turns, so that none can withhold
-        // a new one for long.
-        let mut nodes: Vec<NodeId> = self.post.roster().hubs().nodes();
-        let first = usize::try_from(self.post.now().to_ms().0 / 1_000)
+        // An ordinary node's hubs know all coordinators. Rotate the hub that is asked first, so
+        // that no hub can hide a new coordinator for long.
+        let mut nodes: Vec<NodeId> = self.transport.roster().hubs().nodes();
+        let offset = usize::try_from(self.transport.now().to_ms().0 / 1_000)
             .unwrap_or(0)
             .checked_rem(nodes.len());
-        nodes.rotate_left(first.unwrap_or(0));
+        nodes.rotate_left(offset.unwrap_or(0));
         nodes.extend(self.voters_to_query(sector));
         first_success(nodes, |node| self.ask_coordinator(node, sector)).await;
     }
 
     /// Asks `hub` for the coordinators that this node lacks, given the hub's term for each sector.
     pub(crate) async fn learn_from(&self, hub: NodeId, terms: &BTreeMap<SectorId, u64>) {
-        let roster = self.post.roster().load();
+        let roster = self.transport.roster().load();
         let is_new = |(sector, term): &(&SectorId, &u64)| {
             roster.sectors.contains_key(*sector)
                 && self.get(**sector).is_none_or(|known| known.term < **term)
@@ -243,7 +253,10 @@ impl Coordinators {
     }
 
     async fn ask_coordinator(&self, node: NodeId, sector: SectorId) -> bool {
-        let answer = self.post.ask(node, WhoLeads { sector }).await;
+        let answer = self.transport.ask(node, WhoLeads { sector }).await;
+        if let Err(error) = &answer {
+            tracing::debug!(%sector, %error, "coordinator lookup failed");
+        }
         matches!(answer, Ok(Some(claim)) if self.on_claim(sector, &claim))
     }
 }

@@ -21,8 +21,8 @@ use super::members;
 use super::registry::LocalRegistry;
 use crate::control::{CoordinatorClaim, FEED_LONG_POLL, MeshTransport, PollFeed};
 
-/// The time that a hub has for a poll, besides holding it and the round trip. A nearby hub that
-/// stalls is replaced before the node's lease ends.
+/// Time that a hub gets to answer a poll, in addition to the long-poll time and the round trip. It
+/// is short enough to replace a stalled nearby hub before the node's lease ends.
 const POLL_SLACK: Duration = Duration::from_millis(850);
 /// Maximum time to wait for a second voter's confirmation. A lease has 3 s left when its renewal
 /// arrives.
@@ -35,7 +35,7 @@ const RETRY_BACKOFF: Backoff = Backoff::from_millis(250, 1_000);
 
 /// Follows sector feeds on an ordinary node, and serves them on a hub.
 pub(crate) struct Feeds {
-    post: MeshTransport,
+    transport: MeshTransport,
     changes: Arc<Changes>,
     registry: Arc<LocalRegistry>,
     coordinators: Arc<Coordinators>,
@@ -45,13 +45,13 @@ pub(crate) struct Feeds {
 
 impl Feeds {
     pub(super) fn new(
-        post: MeshTransport,
+        transport: MeshTransport,
         changes: Arc<Changes>,
         registry: Arc<LocalRegistry>,
         coordinators: Arc<Coordinators>,
     ) -> Self {
         Self {
-            post,
+            transport,
             changes,
             registry,
             coordinators,
@@ -64,7 +64,7 @@ impl Feeds {
         let mut rotation = HubRotation::default();
         let mut feed = SectorFeed::default();
         let mut failures = 0_u32;
-        let mut confirmed = ConfirmedFeed::new(self.post.me());
+        let mut confirmed = ConfirmedFeed::new(self.transport.me());
         loop {
             let started = Instant::now();
             let is_served = self
@@ -93,10 +93,10 @@ impl Feeds {
         feed: &mut SectorFeed,
         confirmed: &mut ConfirmedFeed,
     ) -> bool {
-        let post = &self.post;
-        let hubs = self.post.roster().hubs();
+        let transport = &self.transport;
+        let hubs = self.transport.roster().hubs();
         let picked = rotation.pick(monotonic(), &self.hubs_of_sector(sector), |hub| {
-            post.reaches(hub)
+            transport.reaches(hub)
         });
         let Some((hub, is_first)) = picked else {
             return false;
@@ -113,10 +113,10 @@ impl Feeds {
         } else {
             FEED_LONG_POLL + POLL_SLACK
         };
-        let limit = service_time + post.round_trip_timeout(hub);
+        let limit = service_time + transport.round_trip_timeout(hub);
 
         let asked = Instant::now();
-        let (news, claim) = match timeout_at(asked + limit, post.ask(hub, request)).await {
+        let (news, claim) = match timeout_at(asked + limit, transport.ask(hub, request)).await {
             Ok(Ok(Some(answer))) => answer,
             _ => {
                 let is_silent = asked.elapsed() >= service_time;
@@ -136,7 +136,7 @@ impl Feeds {
             feed.clone()
         };
         self.apply_news(sector, &mut next, news);
-        if is_first && next.is_behind(feed, self.post.now()) {
+        if is_first && next.is_behind(feed, self.transport.now()) {
             // There is no penalty, because the previous hub may have invented its leases.
             tracing::debug!(%hub, "hub has only expired leases; changing hub");
             rotation.on_failure(monotonic(), false);
@@ -144,10 +144,10 @@ impl Feeds {
         }
         *feed = next;
 
-        let mut is_confirmed = confirmed.accept(self.post.now(), feed, None);
+        let mut is_confirmed = confirmed.accept(self.transport.now(), feed, None);
         if !is_confirmed {
-            // Valid renewals must not wait for a witness. There are none before the first confirmed
-            // lease.
+            // Publish the valid renewals now, without waiting for a witness. Before the first
+            // confirmed lease, there is nothing to publish.
             let renewed = confirmed.applied_to(feed);
             if renewed.leases.iter().next().is_some() {
                 self.registry.set_feed(sector, renewed);
@@ -159,17 +159,18 @@ impl Feeds {
         if !is_confirmed {
             // There is no penalty, because the other voters may be the faulty ones.
             tracing::debug!(%hub, "no second voter confirmed a lease or quarantine; changing hub");
-            post.metrics().count_drops("feed-unconfirmed", 1);
+            transport.metrics().count_drops("feed-unconfirmed", 1);
             rotation.on_failure(monotonic(), false);
             return false;
         }
 
-        // Tell the rotation how far this hub is, so that it can notice a hub that withholds news.
+        // Report the hub's progress to the rotation, so that it can detect a hub that withholds
+        // updates.
         let is_hosting = self
-            .post
+            .transport
             .roster()
             .load()
-            .hosted_by(self.post.me())
+            .hosted_by(self.transport.me())
             .any(|agent| agent.cluster.sector == sector);
         let progress = FeedProgress {
             lease: feed.newest_lease(),
@@ -194,11 +195,11 @@ impl Feeds {
     }
 
     fn apply_news(&self, sector: SectorId, feed: &mut SectorFeed, news: SectorNews) {
-        let roster = self.post.roster().load();
+        let roster = self.transport.roster().load();
         let is_in_sector =
             |cluster: ClusterId| cluster.sector == sector && roster.clusters.contains_key(&cluster);
         feed.apply(
-            self.post.now(),
+            self.transport.now(),
             news,
             members::group_of(&roster, sector).generation,
             is_in_sector,
@@ -217,17 +218,17 @@ impl Feeds {
         witnesses.retain(|voter| Some(*voter) != polled.hub);
         if witnesses.is_empty() {
             // The only voter of a sector is its quorum.
-            return confirmed.accept(self.post.now(), polled, Some(polled));
+            return confirmed.accept(self.transport.now(), polled, Some(polled));
         }
 
-        witnesses.retain(|voter| self.post.reaches(*voter));
+        witnesses.retain(|voter| self.transport.reaches(*voter));
         let shared = Mutex::new(confirmed.clone());
         let asked = first_success(witnesses, |witness| {
             self.ask_witness(sector, witness, polled, &shared)
         });
         tokio::time::timeout(CONFIRM_TIMEOUT, asked).await.ok();
         *confirmed = shared.into_inner();
-        confirmed.accept(self.post.now(), polled, None)
+        confirmed.accept(self.transport.now(), polled, None)
     }
 
     /// Long-polls `witness` until it has caught up with `polled`, because voters apply an entry at
@@ -247,14 +248,14 @@ impl Feeds {
                 term: u64::MAX,
                 cursor: Some(cursor),
             };
-            let Ok(Some((news, _))) = self.post.ask(witness, request).await else {
+            let Ok(Some((news, _))) = self.transport.ask(witness, request).await else {
                 return false;
             };
 
             self.apply_news(sector, &mut report, news);
             let is_confirmed = confirmed
                 .lock()
-                .accept(self.post.now(), polled, Some(&report));
+                .accept(self.transport.now(), polled, Some(&report));
             if is_confirmed && report.quarantine.agents != polled.quarantine.agents {
                 // The polled hub may be hiding a new quarantine.
                 self.disputed.lock().insert(sector);
@@ -275,14 +276,14 @@ impl Feeds {
         self.coordinators
             .voters_to_query(sector)
             .into_iter()
-            .find(|voter| *voter != polled && self.post.reaches(*voter))
+            .find(|voter| *voter != polled && self.transport.reaches(*voter))
     }
 
     /// Returns a sector's voters in this node's order of preference.
     fn hubs_of_sector(&self, sector: SectorId) -> Vec<NodeId> {
-        let connected = self.post.roster().hubs().connected();
-        let mut voters = members::voters(&self.post.roster().load(), sector).to_vec();
-        voters.retain(|voter| *voter != self.post.me());
+        let connected = self.transport.roster().hubs().connected();
+        let mut voters = members::voters(&self.transport.roster().load(), sector).to_vec();
+        voters.retain(|voter| *voter != self.transport.me());
         voters.sort_by_key(|voter| {
             connected
                 .iter()
@@ -292,8 +293,8 @@ impl Feeds {
         voters
     }
 
-    /// Answers a poll of `host`, which knows the coordinator of `term`, once there is news or the
-    /// long poll times out.
+    /// Answers a long poll from `host`, as soon as there is an update or the poll times out. `term`
+    /// is the term of the coordinator that `host` already knows.
     pub(crate) async fn answer(
         &self,
         host: NodeId,
@@ -323,7 +324,7 @@ impl Feeds {
         sector: SectorId,
         cursor: Option<FeedCursor>,
     ) -> Option<SectorNews> {
-        let now = self.post.now();
+        let now = self.transport.now();
         let mut copies = self.registry.copies();
         copies.news(now, host, sector, cursor)
     }

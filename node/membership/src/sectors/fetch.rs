@@ -18,7 +18,8 @@ use super::voter_groups::VoterGroups;
 use super::{paging, sector_span};
 use crate::control::{DeltaPage, GetDelta, MeshTransport};
 
-/// Maximum wait for the refresh of another caller, and for the further pages of a nearby voter.
+/// Maximum wait for another caller's refresh. It is also the time allowed for the remaining pages
+/// of a fetch, in addition to the round trip.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// Cache lifetime (2 s) for a sector that this node does not replicate.
 pub(super) const FRESH_US: i64 = 2_000_000;
@@ -32,7 +33,7 @@ const FETCHES_AT_ONCE: usize = 16;
 
 /// Refreshes this node's replicas from peers, and answers their requests for updates.
 pub struct Fetcher {
-    post: MeshTransport,
+    transport: MeshTransport,
     registry: Arc<LocalRegistry>,
     coordinators: Arc<Coordinators>,
     voter_groups: Arc<VoterGroups>,
@@ -41,13 +42,13 @@ pub struct Fetcher {
 
 impl Fetcher {
     pub(super) fn new(
-        post: MeshTransport,
+        transport: MeshTransport,
         registry: Arc<LocalRegistry>,
         coordinators: Arc<Coordinators>,
         voter_groups: Arc<VoterGroups>,
     ) -> Self {
         Self {
-            post,
+            transport,
             registry,
             coordinators,
             voter_groups,
@@ -102,20 +103,20 @@ impl Fetcher {
 
     /// Returns whether only this node's own voter may update the sector's replica.
     ///
-    /// A voter applies nothing while its disk is full or it does not hear the leader. In a private
-    /// mesh, peers then update the replica. On a public network they must not, because a voter
-    /// confirms their leases to other nodes.
+    /// A voter applies nothing while its disk is full or it cannot reach the leader. In a private
+    /// mesh, peers then update the replica. On a public network they must not, because this voter
+    /// would then confirm the peers' unverified leases to other nodes.
     pub(super) fn follows_own_voter(&self, sector: SectorId) -> bool {
-        let is_stale = |at| self.post.now().since_us(at) > LEASE_US;
+        let is_stale = |at| self.transport.now().since_us(at) > LEASE_US;
         self.voter_groups.state(sector).is_some()
-            && !(self.post.control().is_membership_closed()
+            && !(self.transport.control().is_membership_closed()
                 && self.registry.refreshed(sector).is_some_and(is_stale))
     }
 
     /// Refreshes the `wanted` sectors if they are older than two seconds. Continuously replicated
     /// sectors are skipped.
     pub async fn refresh_where(&self, wanted: impl Fn(SectorId) -> bool) {
-        let now = self.post.now();
+        let now = self.transport.now();
         let kept = self.registry.kept();
         let is_stale = |sector: &SectorId| {
             self.registry
@@ -123,7 +124,7 @@ impl Fetcher {
                 .is_none_or(|at| !kept.contains(sector) && now.since_us(at) > FRESH_US)
         };
         let stale: Vec<SectorId> = self
-            .post
+            .transport
             .roster()
             .load()
             .sectors
@@ -132,8 +133,8 @@ impl Fetcher {
             .filter(|sector| wanted(*sector) && is_stale(sector))
             .collect();
 
-        for some in stale.chunks(FETCHES_AT_ONCE) {
-            join_all(some.iter().map(|sector| self.refresh(*sector))).await;
+        for chunk in stale.chunks(FETCHES_AT_ONCE) {
+            join_all(chunk.iter().map(|sector| self.refresh(*sector))).await;
         }
     }
 
@@ -156,7 +157,10 @@ impl Fetcher {
         sector: SectorId,
         after: FencingToken,
     ) -> Option<(SectorDelta, bool)> {
-        let page = self.post.ask(node, GetDelta { sector, after }).await.ok()?;
+        let page = self.transport.ask(node, GetDelta { sector, after }).await;
+        let page = page
+            .inspect_err(|error| tracing::debug!(%sector, %error, "cannot fetch a sector update"))
+            .ok()?;
         let page = page.filter(|page| page.delta.sector == sector)?;
         if let Some(claim) = &page.claim {
             self.coordinators.on_claim(sector, claim);
@@ -184,17 +188,17 @@ impl Fetcher {
                 pages += 1;
             }
         };
-        tokio::time::timeout(WAIT_MAX + self.post.round_trip_timeout(node), rest)
+        tokio::time::timeout(WAIT_MAX + self.transport.round_trip_timeout(node), rest)
             .await
             .ok();
 
         let _span = sector_span(sector).entered();
-        let host_key = |host| self.post.host_key(host);
+        let host_key = |host| self.transport.host_key(host);
         let trust = Trust::Checked {
-            context: self.post.context(),
+            context: self.transport.context(),
             host_key: &host_key,
         };
-        match self.registry.follow(delta, trust, self.post.now()) {
+        match self.registry.follow(delta, trust, self.transport.now()) {
             Ok(_) => !has_more,
             Err(error) => {
                 tracing::debug!(%error, %node, "failed to apply fetched sector update");

@@ -18,7 +18,7 @@ impl SectorHandle {
     ///
     /// If the message reveals a gap, the missing updates are fetched in the background.
     pub(crate) fn on_gossip(&self, data: &[u8]) -> ValidationResult {
-        let (word, signer) = match self.post().decode_gossip(data) {
+        let (message, signer) = match self.post().decode_gossip(data) {
             Ok(opened) => opened,
             Err(DecodeError::Wire(
                 error @ (WireError::Expired { .. } | WireError::UnknownVersion { .. }),
@@ -33,9 +33,9 @@ impl SectorHandle {
             }
         };
 
-        let sector = word.sector();
+        let sector = message.sector();
         let _span = sector_span(sector).entered();
-        let coordinator = word.claim().coordinator;
+        let coordinator = message.claim().coordinator;
         if !members::voters(&self.post().roster().load(), sector).contains(&coordinator.node) {
             tracing::debug!(node = %coordinator.node, "ignored sector gossip message: its author is not a voter");
             // Ignore instead of rejecting, because the local ledger may be behind.
@@ -45,11 +45,11 @@ impl SectorHandle {
             tracing::debug!(node = %coordinator.node, "rejected sector gossip message: not signed by the coordinator");
             return ValidationResult::Reject;
         }
-        if !self.coordinators().on_claim(sector, word.claim()) {
+        if !self.coordinators().on_claim(sector, message.claim()) {
             return ValidationResult::Ignore;
         }
 
-        match word {
+        match message {
             SectorGossip::Leads { .. } => {
                 self.health()
                     .state()
@@ -143,8 +143,8 @@ impl SectorHandle {
     }
 }
 
-const fn relay_if(is_news: bool) -> ValidationResult {
-    if is_news {
+const fn relay_if(is_new: bool) -> ValidationResult {
+    if is_new {
         ValidationResult::Accept
     } else {
         ValidationResult::Ignore

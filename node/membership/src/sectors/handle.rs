@@ -20,13 +20,13 @@ use crate::health::HealthHandle;
 
 /// A handle to this node's view of the sectors. Clones share the same state.
 ///
-/// Each part owns the state of one job. Code that needs only one part takes that part instead of
-/// the handle.
+/// Each part owns the state for one concern. Code that needs only one part takes that part instead
+/// of the handle.
 #[derive(Clone)]
 pub struct SectorHandle(Arc<Parts>);
 
 struct Parts {
-    post: MeshTransport,
+    transport: MeshTransport,
     health: HealthHandle,
     changes: Arc<Changes>,
     leases: Arc<Leases>,
@@ -41,45 +41,45 @@ struct Parts {
 }
 
 impl SectorHandle {
-    pub(super) fn new(post: MeshTransport, sli_store: SliStore) -> Self {
+    pub(super) fn new(transport: MeshTransport, sli_store: SliStore) -> Self {
         let health = HealthHandle::default();
         let changes = Arc::new(Changes::default());
         let leases = Arc::new(Leases::default());
         let registry = Arc::new(LocalRegistry::new(
-            post.clone(),
+            transport.clone(),
             changes.clone(),
             leases.clone(),
         ));
 
-        let voter_groups = Arc::new(VoterGroups::new(post.clone(), changes.clone()));
+        let voter_groups = Arc::new(VoterGroups::new(transport.clone(), changes.clone()));
         let coordinators = Arc::new(Coordinators::new(
-            post.clone(),
+            transport.clone(),
             changes.clone(),
             registry.clone(),
             voter_groups.clone(),
         ));
 
         let fetcher = Arc::new(Fetcher::new(
-            post.clone(),
+            transport.clone(),
             registry.clone(),
             coordinators.clone(),
             voter_groups.clone(),
         ));
         let feeds = Arc::new(Feeds::new(
-            post.clone(),
+            transport.clone(),
             changes.clone(),
             registry.clone(),
             coordinators.clone(),
         ));
 
         let search = HostSearch::new(
-            post.clone(),
+            transport.clone(),
             registry.clone(),
             coordinators.clone(),
             voter_groups.clone(),
         );
         let slis = SliCollector::new(
-            post.clone(),
+            transport.clone(),
             health.clone(),
             registry.clone(),
             voter_groups.clone(),
@@ -87,7 +87,7 @@ impl SectorHandle {
         );
 
         Self(Arc::new(Parts {
-            post,
+            transport,
             health,
             changes,
             leases,
@@ -145,7 +145,7 @@ impl SectorHandle {
     }
 
     pub(crate) fn post(&self) -> &MeshTransport {
-        &self.0.post
+        &self.0.transport
     }
 
     pub(crate) fn health(&self) -> &HealthHandle {

@@ -56,19 +56,19 @@ impl Leaders {
     ) -> bool {
         let is_full = self.sectors.len() >= SECTORS_MAX;
         match self.sectors.get_mut(&sector) {
-            Some(known) if coordinator.term < known.coordinator.term => false,
+            Some(cached) if coordinator.term < cached.coordinator.term => false,
             // A term has only one leader, so reject a claim that names a different node for a known
             // term.
-            Some(known) if coordinator.term == known.coordinator.term => {
-                let same = known.coordinator.node == coordinator.node;
+            Some(cached) if coordinator.term == cached.coordinator.term => {
+                let same = cached.coordinator.node == coordinator.node;
                 if same {
-                    known.heard = known.heard.max(now);
+                    cached.heard = cached.heard.max(now);
                 }
                 same
             }
-            Some(known) => {
-                known.coordinator = coordinator;
-                known.heard = now;
+            Some(cached) => {
+                cached.coordinator = coordinator;
+                cached.heard = now;
                 true
             }
             None if is_full => false,
@@ -91,7 +91,7 @@ impl Leaders {
     pub(super) fn set_votes(&mut self, sector: SectorId, votes: &[(NodeId, Signature)]) {
         self.sectors
             .entry(sector)
-            .and_modify(|known| votes.clone_into(&mut known.votes));
+            .and_modify(|cached| votes.clone_into(&mut cached.votes));
     }
 
     /// Records a coordinator's summary. Returns `false` if it is stale.
@@ -104,15 +104,15 @@ impl Leaders {
         if !self.on_claim(summary.sector, coordinator, now) {
             return false;
         }
-        let Some(known) = self.sectors.get_mut(&summary.sector) else {
+        let Some(cached) = self.sectors.get_mut(&summary.sector) else {
             return false;
         };
-        let is_newer = known
+        let is_newer = cached
             .summary
             .as_ref()
             .is_none_or(|old| summary.is_newer_than(old));
         if is_newer {
-            known.summary = Some(Arc::new(summary));
+            cached.summary = Some(Arc::new(summary));
         }
         is_newer
     }

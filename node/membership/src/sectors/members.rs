@@ -19,10 +19,11 @@ use crate::control::CoordinatorClaim;
 /// The key of a voter that has been removed from the mesh. It is not a curve point, so it verifies
 /// no signature.
 const NO_KEY: PublicKey = PublicKey([2; 32]);
-/// A host counts as absent for a day if it has been silent this long when the day ends. It is the
-/// whole day, so that the hours in which a laptop is used do not matter.
+/// A host counts as absent for a day if it has been silent this long when the day ends. The limit
+/// is a whole day, so that it does not matter at which hours a laptop is switched on.
 const HOST_AWAY_AFTER_US: i64 = 24 * 3_600 * 1_000_000;
-/// The same for a voter. It is shorter, because the sector needs its voters at all hours.
+/// Silence after which a voter counts as absent. It is shorter, because the sector needs its voters
+/// at all hours.
 const VOTER_AWAY_AFTER_US: i64 = 6 * 3_600 * 1_000_000;
 
 /// Maps each cluster of a sector to its hosts and their agent counts in that cluster.

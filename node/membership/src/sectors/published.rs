@@ -31,13 +31,13 @@ impl PublishedRegistry {
     /// Publishes a newer view of one sector. An older view is ignored. Different sectors may be
     /// published concurrently.
     pub fn publish(&self, sector: &Arc<SectorView>) {
-        self.0.rcu(|shown| shown.with_sector(Arc::clone(sector)));
+        self.0.rcu(|view| view.with_sector(Arc::clone(sector)));
     }
 
     /// Removes a sector's view, if there is one.
     pub(super) fn remove(&self, sector: SectorId) {
-        if self.read(|shown| shown.sector(sector).is_some()) {
-            self.0.rcu(|shown| shown.without_sector(sector));
+        if self.read(|view| view.sector(sector).is_some()) {
+            self.0.rcu(|view| view.without_sector(sector));
         }
     }
 }

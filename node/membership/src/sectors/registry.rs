@@ -23,7 +23,7 @@ use crate::control::MeshTransport;
 /// The sector state that this node has. No method uses the network, and reading a view never
 /// blocks.
 pub struct LocalRegistry {
-    post: MeshTransport,
+    transport: MeshTransport,
     changes: Arc<Changes>,
     leases: Arc<Leases>,
     copies: Mutex<Replicas>,
@@ -31,9 +31,13 @@ pub struct LocalRegistry {
 }
 
 impl LocalRegistry {
-    pub(super) fn new(post: MeshTransport, changes: Arc<Changes>, leases: Arc<Leases>) -> Self {
+    pub(super) fn new(
+        transport: MeshTransport,
+        changes: Arc<Changes>,
+        leases: Arc<Leases>,
+    ) -> Self {
         Self {
-            post,
+            transport,
             changes,
             leases,
             copies: Mutex::default(),
@@ -48,10 +52,10 @@ impl LocalRegistry {
 
     /// Returns the registry of one sector. It is empty if the sector is unknown.
     pub fn view(&self, sector: SectorId) -> Arc<SectorView> {
-        let known = self
+        let view = self
             .published
             .read(|registry| registry.sector(sector).map(Arc::clone));
-        known.unwrap_or_else(|| Arc::new(SectorView::empty(sector)))
+        view.unwrap_or_else(|| Arc::new(SectorView::empty(sector)))
     }
 
     /// Returns the hosts of a sector that are offline at `now`. The list is empty if the local
@@ -62,7 +66,9 @@ impl LocalRegistry {
 
     /// Returns the quarantined agents in this node's own sectors.
     pub fn quarantined(&self) -> BTreeSet<AgentId> {
-        self.copies.lock().quarantined(&self.post.roster().load())
+        self.copies
+            .lock()
+            .quarantined(&self.transport.roster().load())
     }
 
     /// Returns the latest known generation of a sector's Raft group.
@@ -93,7 +99,9 @@ impl LocalRegistry {
 
     /// Returns the latest known committed sequence number of `host`, or 0 if there is none.
     pub(crate) fn committed(&self, sector: SectorId, host: NodeId) -> u64 {
-        self.copies.lock().committed(sector, host, self.post.me())
+        self.copies
+            .lock()
+            .committed(sector, host, self.transport.me())
     }
 
     /// Returns the time at which the local replica of a sector was last known to be up to date.
@@ -101,14 +109,14 @@ impl LocalRegistry {
         self.copies.lock().replicas.get(&sector)?.refreshed()
     }
 
-    /// Returns whether the sector's replica passes `test`. Always `false` if membership is closed:
-    /// no voter is a stranger.
+    /// Returns whether the sector's replica passes `test`. Always `false` in a private mesh, whose
+    /// voters are trusted.
     pub(super) fn is_public_replica(
         &self,
         sector: SectorId,
         test: impl FnOnce(&Replica) -> bool,
     ) -> bool {
-        !self.post.control().is_membership_closed()
+        !self.transport.control().is_membership_closed()
             && self.copies.lock().replicas.get(&sector).is_some_and(test)
     }
 
@@ -155,9 +163,9 @@ impl LocalRegistry {
         let sector = delta.sector;
         let mut copies = self.copies.lock();
         let copies = &mut *copies;
-        let roster = self.post.roster().load();
-        // The group keeps a removed host's last heartbeats. Their key is gone, so they would block
-        // every update.
+        let roster = self.transport.roster().load();
+        // Drop the batches of removed hosts. The group keeps their last heartbeats, but their keys
+        // are no longer on the ledger, so verification would fail for every update.
         delta
             .batches
             .retain(|committed| !roster.is_removed(committed.signed.batch.host));
@@ -183,7 +191,7 @@ impl LocalRegistry {
             (live, replica.registry().quarantine().since)
         };
         let before = status(replica);
-        let taken = replica.follow(delta, trust, now)?;
+        let applied = replica.follow(delta, trust, now)?;
         let has_new_status = status(replica) != before;
         let has_new_lease = replica
             .leases()
@@ -191,18 +199,20 @@ impl LocalRegistry {
             .any(|lease| fencings.get(&lease.cluster) != Some(&lease.fencing));
 
         if copies.kept.contains(&sector) {
-            for sent in &taken.sent {
-                self.post.metrics().observe_visible(now.since_us(*sent));
+            for sent in &applied.sent {
+                self.transport
+                    .metrics()
+                    .observe_visible(now.since_us(*sent));
             }
         }
-        if taken.unsigned > 0 {
-            tracing::warn!(%sector, batches = taken.unsigned, "sector update has heartbeat batches without a valid host signature");
+        if applied.unsigned > 0 {
+            tracing::warn!(%sector, batches = applied.unsigned, "sector update has heartbeat batches without a valid host signature");
         }
 
-        if taken.is_replaced {
+        if applied.is_replaced {
             self.published.remove(sector);
         }
-        if taken.is_new {
+        if applied.is_new {
             self.publish(copies, sector);
             if has_new_lease {
                 self.changes.notify();
@@ -210,7 +220,7 @@ impl LocalRegistry {
                 self.changes.notify_feeds();
             }
         }
-        Ok(taken)
+        Ok(applied)
     }
 
     /// Replaces the feed of a sector and publishes its leases.
@@ -227,7 +237,7 @@ impl LocalRegistry {
     /// Drops the state of sectors that this node no longer uses.
     pub(super) fn evict(&self) {
         let mut copies = self.copies.lock();
-        for sector in copies.evict(self.post.now()) {
+        for sector in copies.evict(self.transport.now()) {
             self.publish(&copies, sector);
             self.changes.notify();
         }
@@ -236,7 +246,7 @@ impl LocalRegistry {
     /// Handles a topology change: updates this node's own sectors and each replica's agent
     /// registrations.
     pub(super) fn on_topology(&self, roster: &Roster, is_ordinary: bool) {
-        let me = self.post.me();
+        let me = self.transport.me();
         let mut copies = self.copies.lock();
         copies.own = roster.sectors_replicated_by(me);
         copies.kept = if is_ordinary {
@@ -301,7 +311,7 @@ mod tests {
                 leases,
                 quarantine,
             };
-            self.follow(delta, Trust::OwnVoter, self.post.now())
+            self.follow(delta, Trust::OwnVoter, self.transport.now())
                 .unwrap();
         }
     }

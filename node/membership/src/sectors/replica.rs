@@ -99,8 +99,8 @@ impl Replica {
         self.has_peer_updates
     }
 
-    /// Returns whether updates from peers arrive but no longer advance the replica. Request the
-    /// whole state then.
+    /// Returns whether updates from peers arrive but no longer advance the replica. The caller
+    /// should then request the whole state.
     pub fn is_stuck(&self) -> bool {
         let times = self.refreshed.zip(self.advanced);
         self.has_peer_updates
@@ -147,12 +147,12 @@ impl Replica {
         }
         let mut fresh = Self::new(self.registry.view().sector());
         fresh.set_registrations(self.registrations.clone().unwrap_or_default());
-        let taken = fresh.extend(delta, trust, now)?;
+        let applied = fresh.extend(delta, trust, now)?;
         *self = fresh;
         Ok(AppliedDelta {
             is_new: true,
             is_replaced: true,
-            ..taken
+            ..applied
         })
     }
 
@@ -164,15 +164,15 @@ impl Replica {
     ) -> Result<AppliedDelta, ApplyDeltaError> {
         let before = self.version();
         if matches!(trust, Trust::Checked { .. }) {
-            // A token beyond the update would outrank all later entries. A real one arrives again
-            // with the next update.
+            // Drop tokens beyond the end of the update, because a forged one would outrank all
+            // later entries. A genuine one arrives again with the next update.
             let to = delta.to;
             delta.leases.retain(|lease| lease.fencing <= to);
             delta.quarantine.take_if(|quarantine| quarantine.since > to);
             self.has_peer_updates = true;
         }
 
-        let mut taken = AppliedDelta::default();
+        let mut applied = AppliedDelta::default();
         if delta.from > before {
             return Err(RegistryError::Gap {
                 from: delta.from,
@@ -198,21 +198,21 @@ impl Replica {
             match verified {
                 Ok(batch) => {
                     if is_change {
-                        taken.sent.push(batch.batch().sent.wall);
+                        applied.sent.push(batch.batch().sent.wall);
                     }
                     batches.push((committed.position, batch));
                 }
-                Err(_) => taken.unsigned = taken.unsigned.saturating_add(1),
+                Err(_) => applied.unsigned = applied.unsigned.saturating_add(1),
             }
         }
 
-        taken.is_new = delta.to > before;
+        applied.is_new = delta.to > before;
         self.registry
             .follow(delta.sector, (delta.from, delta.to), batches)?;
 
         if delta.to.generation() > before.generation() {
-            // The new group can release only the agents whose cases it inherits, and it will name
-            // those again.
+            // Clear the quarantine for a new generation. The new group quarantines an agent again
+            // once it has inherited the agent's case, and could never release the others.
             let since = FencingToken::new(sector_term(delta.to.generation(), 0), 0);
             self.registry.set_quarantine(Quarantine {
                 since,
@@ -225,14 +225,14 @@ impl Replica {
 
         for lease in delta.leases {
             // Ignore leases that are already known or superseded.
-            taken.is_new |= self.leases.follow(lease).unwrap_or(false);
+            applied.is_new |= self.leases.follow(lease).unwrap_or(false);
         }
 
         self.refreshed = Some(now);
         if delta.to > before {
             self.advanced = Some(now);
         }
-        Ok(taken)
+        Ok(applied)
     }
 }
 

@@ -35,10 +35,10 @@ impl Replicas {
             .or_else(|| self.replicas.get(&sector).map(Replica::leases))
     }
 
-    /// Returns the newest committed sequence number of `host`. A feed has only that of this node,
-    /// `me`.
+    /// Returns the newest committed sequence number of `host`. A feed has this number only for this
+    /// node, `me`.
     pub(super) fn committed(&self, sector: SectorId, host: NodeId, me: NodeId) -> u64 {
-        let fed = match self.feeds.get(&sector) {
+        let from_feed = match self.feeds.get(&sector) {
             Some(feed) if host == me => feed.committed,
             _ => 0,
         };
@@ -47,15 +47,15 @@ impl Replicas {
             .map_or(0, |replica| {
                 replica.registry().batches().newest_sequence(host)
             })
-            .max(fed)
+            .max(from_feed)
     }
 
     pub(super) fn generation(&self, sector: SectorId) -> u32 {
-        let fed = self.feeds.get(&sector).map_or(0, |feed| feed.generation);
+        let from_feed = self.feeds.get(&sector).map_or(0, |feed| feed.generation);
         self.replicas
             .get(&sector)
             .map_or(0, |replica| replica.version().generation())
-            .max(fed)
+            .max(from_feed)
     }
 
     pub(super) fn gone(&self, sector: SectorId, now: TimeUs) -> Vec<GoneHost> {
@@ -94,7 +94,7 @@ impl Replicas {
         let replica = self
             .replicas
             .get(&sector)
-            .filter(|it| self.kept.contains(&sector) && it.refreshed().is_some())?;
+            .filter(|replica| self.kept.contains(&sector) && replica.refreshed().is_some())?;
         let mut offline = self.offline.remove(&sector).unwrap_or_default();
         offline.update(now, || self.gone(sector, now));
         let news = SectorNews::after(cursor, host, replica.registry(), replica.leases(), &offline);
@@ -110,7 +110,7 @@ impl Replicas {
                 roster
                     .agents
                     .get(agent)
-                    .is_some_and(|it| it.cluster.sector == *sector)
+                    .is_some_and(|record| record.cluster.sector == *sector)
             };
             if let Some(feed) = self.feeds.get(sector) {
                 agents.extend(feed.quarantine.agents.iter().filter(is_here).copied());

@@ -36,7 +36,7 @@ const LISTED_HOSTS_MAX: usize = 1_024;
 
 /// Searches the mesh for hosts, and answers the searches of peers.
 pub(crate) struct HostSearch {
-    post: MeshTransport,
+    transport: MeshTransport,
     registry: Arc<LocalRegistry>,
     coordinators: Arc<Coordinators>,
     voter_groups: Arc<VoterGroups>,
@@ -45,13 +45,13 @@ pub(crate) struct HostSearch {
 
 impl HostSearch {
     pub(super) fn new(
-        post: MeshTransport,
+        transport: MeshTransport,
         registry: Arc<LocalRegistry>,
         coordinators: Arc<Coordinators>,
         voter_groups: Arc<VoterGroups>,
     ) -> Self {
         Self {
-            post,
+            transport,
             registry,
             coordinators,
             voter_groups,
@@ -65,7 +65,7 @@ impl HostSearch {
     pub(crate) async fn find(&self, search: &Search, breadth: Breadth) -> Arc<RegistryView> {
         self.cache
             .get(
-                self.post.clock(),
+                self.transport.clock(),
                 search,
                 breadth,
                 Box::pin(self.ask_sectors(search, breadth)),
@@ -94,7 +94,7 @@ impl HostSearch {
 
         // A search by name waits for all sectors, so that the fastest sector cannot decide which
         // owner a name means.
-        let is_hurried = breadth == Breadth::Narrow && search.name.is_none();
+        let skips_stragglers = breadth == Breadth::Narrow && search.name.is_none();
         let mut registry = RegistryView::new();
         let mut deadline: Option<Instant> = None;
         loop {
@@ -105,7 +105,7 @@ impl HostSearch {
             let Some(view) = next else { return registry };
             if let Some(view) = view {
                 registry = registry.with_sector(view);
-                if is_hurried && deadline.is_none() {
+                if skips_stragglers && deadline.is_none() {
                     deadline = Some(Instant::now() + STRAGGLER_WAIT);
                 }
             }
@@ -119,13 +119,14 @@ impl HostSearch {
         let ask = |hub| {
             let totals = &totals;
             async move {
-                let Ok(answer) = self.post.ask(hub, GetTotals).await else {
+                let answer = self.transport.ask(hub, GetTotals).await;
+                let Ok(answer) = answer.inspect_err(log_request_failure) else {
                     return false;
                 };
                 !answer.is_empty() && totals.set(answer).is_ok()
             }
         };
-        first_success(self.post.roster().hubs().nodes(), ask).await;
+        first_success(self.transport.roster().hubs().nodes(), ask).await;
         totals
             .into_inner()
             .unwrap_or_else(|| self.own_totals())
@@ -134,8 +135,8 @@ impl HostSearch {
     }
 
     async fn sectors_to_ask(&self, search: &Search, breadth: Breadth) -> Vec<SectorId> {
-        let roster = self.post.roster().load();
-        let requester = self.post.me();
+        let roster = self.transport.roster().load();
+        let requester = self.transport.me();
         let limit = breadth.sectors_max();
 
         // If the search names its sectors or hosts, or the mesh has few sectors, no hub is needed.
@@ -167,7 +168,7 @@ impl HostSearch {
             );
         }
 
-        let hubs = self.post.roster().hubs().nodes();
+        let hubs = self.transport.roster().hubs().nodes();
         let chosen = parking_lot::Mutex::new(Vec::new());
         let has_answer = OnceLock::new();
         let ask = |hub| {
@@ -179,7 +180,8 @@ impl HostSearch {
                     requester,
                     limit,
                 };
-                let Ok(sectors) = self.post.ask(hub, request).await else {
+                let answer = self.transport.ask(hub, request).await;
+                let Ok(sectors) = answer.inspect_err(log_request_failure) else {
                     return false;
                 };
                 has_answer.get_or_init(|| ());
@@ -198,10 +200,10 @@ impl HostSearch {
 
         let chosen = chosen.into_inner();
         let mut seen = BTreeSet::new();
-        let known = chosen
+        let distinct = chosen
             .into_iter()
             .filter(|sector| roster.sectors.contains_key(sector) && seen.insert(*sector));
-        known.take(limit as usize).collect()
+        distinct.take(limit as usize).collect()
     }
 
     /// Returns a view with the matching hosts of one sector, or `None` if no voter returns any.
@@ -211,7 +213,7 @@ impl HostSearch {
         search: &Search,
         breadth: Breadth,
     ) -> Option<Arc<SectorView>> {
-        let requester = self.post.me();
+        let requester = self.transport.me();
         let limit = breadth.hosts_max();
 
         // A voter of the sector looks at its own registry first.
@@ -222,15 +224,17 @@ impl HostSearch {
         let own = own.and_then(|delta| self.view_of(delta, Trust::OwnVoter));
         let suffices = |view: &Arc<SectorView>| {
             breadth != Breadth::Exhaustive
-                && !search.confirmed_hosts(view, self.post.now()).is_empty()
+                && !search
+                    .confirmed_hosts(view, self.transport.now())
+                    .is_empty()
         };
         if own.as_ref().is_some_and(suffices) {
             return own;
         }
 
-        let found = parking_lot::Mutex::new(own);
+        let merged = parking_lot::Mutex::new(own);
         let ask = |voter| {
-            let found = &found;
+            let merged = &merged;
             let suffices = &suffices;
             async move {
                 let request = FindHosts {
@@ -239,46 +243,49 @@ impl HostSearch {
                     requester,
                     limit,
                 };
-                let Ok(Some(mut delta)) = self.post.ask(voter, request).await else {
+                let answer = self.transport.ask(voter, request).await;
+                let Ok(Some(mut delta)) = answer.inspect_err(log_request_failure) else {
                     return false;
                 };
                 if delta.sector != sector {
                     return false;
                 }
 
-                let mut found = found.lock();
+                let mut merged = merged.lock();
                 delta
                     .batches
                     .truncate((limit as usize).saturating_mul(MAX_LIVE_BATCHES));
                 // Voters mostly return the same hosts, whose signatures need not be verified again.
-                let known = found
+                let verified = merged
                     .as_ref()
-                    .map(|view| search.confirmed_hosts(view, self.post.now()))
+                    .map(|view| search.confirmed_hosts(view, self.transport.now()))
                     .unwrap_or_default();
                 delta
                     .batches
-                    .retain(|committed| !known.contains(&committed.signed.batch.host));
+                    .retain(|committed| !verified.contains(&committed.signed.batch.host));
 
-                let host_key = |host| self.post.host_key(host);
+                let host_key = |host| self.transport.host_key(host);
                 let trust = Trust::Checked {
-                    context: self.post.context(),
+                    context: self.transport.context(),
                     host_key: &host_key,
                 };
                 let Some(view) = self.view_of(delta, trust) else {
                     return false;
                 };
-                let union = found.as_ref().map(|earlier| Arc::new(earlier.union(&view)));
-                suffices(found.insert(union.unwrap_or(view)))
+                let union = merged
+                    .as_ref()
+                    .map(|earlier| Arc::new(earlier.union(&view)));
+                suffices(merged.insert(union.unwrap_or(view)))
             }
         };
 
         first_success(self.coordinators.voters_to_query(sector), ask).await;
-        found.into_inner()
+        merged.into_inner()
     }
 
     /// Builds a view of only the hosts in `delta`. Returns `None` if it has no valid report.
     fn view_of(&self, mut delta: SectorDelta, trust: Trust<'_>) -> Option<Arc<SectorView>> {
-        let roster = self.post.roster().load();
+        let roster = self.transport.roster().load();
         let mut replica = Replica::new(delta.sector);
 
         delta
@@ -296,7 +303,7 @@ impl HostSearch {
                 .collect(),
         );
 
-        replica.follow(delta, trust, self.post.now()).ok()?;
+        replica.follow(delta, trust, self.transport.now()).ok()?;
         let view = replica.registry().view();
         view.iter().next().is_some().then(|| Arc::clone(view))
     }
@@ -327,7 +334,8 @@ impl HostSearch {
 
         let to = view.version();
         let registry = RegistryView::new().with_sector(view);
-        let chosen = search.choose_hosts(&registry, requester, limit as usize, self.post.now());
+        let chosen =
+            search.choose_hosts(&registry, requester, limit as usize, self.transport.now());
 
         // Keep the best hosts whose heartbeats fit in one message, but at least one.
         let mut sizes: BTreeMap<NodeId, usize> = chosen.iter().map(|host| (*host, 0)).collect();
@@ -367,7 +375,7 @@ impl HostSearch {
         limit: u32,
     ) -> Vec<SectorId> {
         let own = self
-            .post
+            .transport
             .roster()
             .load()
             .nodes
@@ -389,7 +397,7 @@ impl HostSearch {
 
     /// Returns every sector, with its summary if that is recent.
     fn recent_summaries(&self) -> Vec<(SectorId, Option<Arc<SectorSummary>>)> {
-        self.post
+        self.transport
             .roster()
             .load()
             .sectors
@@ -397,4 +405,8 @@ impl HostSearch {
             .map(|sector| (*sector, self.coordinators.recent_summary(*sector)))
             .collect()
     }
+}
+
+fn log_request_failure(error: &crate::control::ControlRequestError) {
+    tracing::debug!(%error, "search request failed");
 }

@@ -11,8 +11,8 @@ use tokio::sync::OnceCell;
 
 use crate::control::clock::MeshClock;
 
-/// A result is kept for 5 ms per host in it, so repeating a search verifies the heartbeats of about
-/// 200 hosts a second.
+/// A result is cached for 5 ms per host in it. Repeating a search therefore costs at most about 200
+/// signature checks per second.
 const FRESH_PER_HOST_US: i64 = 5_000;
 /// Limits of a result's lifetime (2 s and 15 s). Its hosts would look offline after 30 s.
 const FRESH_US_MIN: i64 = 2_000_000;

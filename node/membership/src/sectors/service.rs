@@ -41,15 +41,15 @@ const LEADER_SILENT_MAX_US: i64 = 60_000_000;
 const CONCURRENT_REQUESTS_MAX: usize = 8;
 const MESH_REQUESTS_MAX: usize = 64;
 
-/// An ordinary node looks up a coordinator that is in use again after this long. It asks its hubs,
-/// so it opens no connection and may run more lookups.
+/// Time after which an ordinary node looks up a coordinator again, if it still uses that
+/// coordinator. It asks its hubs, so it opens no connection and may run more concurrent lookups.
 const ORDINARY_SILENT_US: i64 = 5_000_000;
 const ORDINARY_REQUESTS_MAX: usize = 32;
 
 /// Dependencies of the sector service.
 pub struct SectorParts {
     /// The transport for mesh messages.
-    pub post: MeshTransport,
+    pub transport: MeshTransport,
     /// The Raft groups of this process.
     pub groups: GroupSet<RaftRuntime>,
     pub ledger: Arc<dyn MeshLedger>,
@@ -83,14 +83,14 @@ impl SectorService {
     /// Starts the service. It takes its groups and topics from the ledger.
     pub fn start(parts: SectorParts) -> SectorHandle {
         let SectorParts {
-            post,
+            transport,
             groups,
             ledger,
             stop,
             is_left_behind,
             sli_store,
         } = parts;
-        let handle = SectorHandle::new(post, sli_store);
+        let handle = SectorHandle::new(transport, sli_store);
         let service = Self {
             handle: handle.clone(),
             groups,
@@ -128,12 +128,12 @@ impl SectorService {
                 self.handle.retire();
             }
 
-            let is_hurried = self.refresh_replicas();
+            let is_incomplete = self.refresh_replicas();
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 Ok(()) = roles.changed() => {}
                 changed = finals.changed() => if changed.is_err() { return },
-                () = shared_tick::sleep(if is_hurried { FAST_POLL_INTERVAL } else { POLL_INTERVAL }) => {}
+                () = shared_tick::sleep(if is_incomplete { FAST_POLL_INTERVAL } else { POLL_INTERVAL }) => {}
             }
         }
     }
@@ -334,7 +334,7 @@ impl SectorService {
     /// missing.
     fn refresh_replicas(&self) -> bool {
         let now = self.handle.post().now();
-        let mut is_hurried = false;
+        let mut is_incomplete = false;
         let roster = self.handle.post().roster().load();
         for sector in self
             .handle
@@ -351,7 +351,7 @@ impl SectorService {
                     .coordinators()
                     .get(sector)
                     .is_none_or(|known| generation_of(known.term) < generation);
-            is_hurried |= refreshed.is_none() || is_leaderless;
+            is_incomplete |= refreshed.is_none() || is_leaderless;
 
             let is_stuck = self
                 .handle
@@ -371,7 +371,7 @@ impl SectorService {
         // every sector would connect every node to every other.
         let mut wanted = self.handle.coordinators().take_wanted();
         wanted.retain(|sector| !self.feeds.contains_key(sector));
-        is_hurried |= !wanted.is_empty();
+        is_incomplete |= !wanted.is_empty();
         let sectors: BTreeSet<SectorId> = self
             .handle
             .registry()
@@ -410,7 +410,7 @@ impl SectorService {
                 coordinators.ask_who_leads(sector).await
             });
         }
-        is_hurried
+        is_incomplete
     }
 }
 

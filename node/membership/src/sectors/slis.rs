@@ -43,7 +43,7 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Samples the SLIs of the sectors that this node coordinates, and collects those that other voters
 /// recorded.
 pub struct SliCollector {
-    post: MeshTransport,
+    transport: MeshTransport,
     health: HealthHandle,
     registry: Arc<LocalRegistry>,
     voter_groups: Arc<VoterGroups>,
@@ -52,14 +52,14 @@ pub struct SliCollector {
 
 impl SliCollector {
     pub(super) fn new(
-        post: MeshTransport,
+        transport: MeshTransport,
         health: HealthHandle,
         registry: Arc<LocalRegistry>,
         voter_groups: Arc<VoterGroups>,
         store: Arc<SliStore>,
     ) -> Self {
         Self {
-            post,
+            transport,
             health,
             registry,
             voter_groups,
@@ -76,14 +76,14 @@ impl SliCollector {
     pub(crate) async fn record(&self) {
         let count = async {
             let mut meters = BTreeMap::new();
-            let mut sampled = self.post.now();
+            let mut sampled = self.transport.now();
             for turn in (0..SAMPLES_PER_SAVE).cycle() {
                 sampled = self.sample_registry(&mut meters, sampled);
                 shared_tick::sleep(SAMPLE_INTERVAL).await;
                 if turn == 0 {
                     self.store.retain(|sector| {
-                        members::voters(&self.post.roster().load(), sector)
-                            .contains(&self.post.me())
+                        members::voters(&self.transport.roster().load(), sector)
+                            .contains(&self.transport.me())
                     });
                     self.save().await;
                 }
@@ -95,14 +95,14 @@ impl SliCollector {
             for turn in (0..SAMPLES_PER_SAVE * ORDINARY_SLOWDOWN).cycle() {
                 shared_tick::sleep(SAMPLE_INTERVAL).await;
                 if turn == 0
-                    || turn.is_multiple_of(SAMPLES_PER_SAVE) && !self.post.is_ordinary()
+                    || turn.is_multiple_of(SAMPLES_PER_SAVE) && !self.transport.is_ordinary()
                     || self.store.is_watched()
                 {
                     let report = self
                         .report(self.registry.own().into_iter().collect(), Window::Total)
                         .await;
                     for row in &report.total.rows {
-                        self.post.metrics().set_target_met(&row.label, row.met);
+                        self.transport.metrics().set_target_met(&row.label, row.met);
                     }
                     self.store.show(report.total);
                 }
@@ -126,7 +126,7 @@ impl SliCollector {
 
             // Just after a start, the node may not know its sectors or reach their voters yet.
             let is_complete = !sectors.is_empty() && unresponsive.is_empty();
-            let interval = DAILY_INTERVAL.saturating_mul(if self.post.is_ordinary() {
+            let interval = DAILY_INTERVAL.saturating_mul(if self.transport.is_ordinary() {
                 ORDINARY_SLOWDOWN.into()
             } else {
                 1
@@ -158,13 +158,15 @@ impl SliCollector {
         }
     }
 
-    /// Returns the time of the sample. A term that is new has begun after the `previous` one.
+    /// Records one sample for each sector that this node coordinates, and returns its time.
+    /// `previous` is the time of the last sample, which serves as the start time of a new
+    /// coordinator term.
     fn sample_registry(
         &self,
         meters: &mut BTreeMap<SectorId, (UptimeMeter, WorkMeter)>,
         previous: MeshTimeUs,
     ) -> MeshTimeUs {
-        let now = self.post.now();
+        let now = self.transport.now();
         let coordinated = self.voter_groups.coordinated();
         meters.retain(|sector, _| coordinated.contains(sector));
 
@@ -172,7 +174,7 @@ impl SliCollector {
             let (uptime, work) = meters
                 .entry(sector)
                 .or_insert_with(|| (UptimeMeter::new(now), WorkMeter::new(previous)));
-            let may_be_absent = |host| self.post.roster().may_be_absent(host);
+            let may_be_absent = |host| self.transport.roster().may_be_absent(host);
             let view = self.registry.view(sector);
             let mut counts = uptime.count(
                 now,
@@ -224,7 +226,7 @@ impl SliCollector {
         &self,
         sectors: impl IntoIterator<Item = &'a SectorId>,
     ) -> BTreeSet<(SectorId, NodeId)> {
-        let roster = self.post.roster().load();
+        let roster = self.transport.roster().load();
         let mut voters = BTreeSet::new();
         for sector in sectors {
             voters.extend(
@@ -255,10 +257,10 @@ impl SliCollector {
         let mut answers = pin!(answers.take_until(tokio::time::sleep(GATHER_TIMEOUT)));
 
         let mut sum = SliExcerpt::default();
-        while let Some((question, answer)) = answers.next().await {
+        while let Some((source, answer)) = answers.next().await {
             if let Some(excerpt) = answer {
-                unanswered.remove(&question);
-                sum.merge(self.post.now(), window, excerpt);
+                unanswered.remove(&source);
+                sum.merge(self.transport.now(), window, excerpt);
             }
         }
         (
@@ -273,10 +275,13 @@ impl SliCollector {
         sector: SectorId,
         window: Window,
     ) -> Option<SliExcerpt> {
-        if voter == self.post.me() {
-            return Some(self.store.excerpt(sector, self.post.now(), window));
+        if voter == self.transport.me() {
+            return Some(self.store.excerpt(sector, self.transport.now(), window));
         }
-        self.post.ask(voter, GetSlis { sector, window }).await.ok()
+        let answer = self.transport.ask(voter, GetSlis { sector, window }).await;
+        answer
+            .inspect_err(|error| tracing::debug!(%sector, %error, "cannot fetch a voter's SLIs"))
+            .ok()
     }
 }
 

@@ -7,15 +7,15 @@ use mesh30k_consensus::group::MemberId;
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_types::time::TimeUs;
 
-/// Time for which a leader may be heard without committing a lease. An honest one commits a lease
-/// at least every 6 s.
+/// Time for which a leader may send heartbeats without committing a lease. An honest leader commits
+/// a lease at least every 6 s.
 pub(super) const STALL_US: i64 = 15_000_000;
 /// Maximum time counted for one heartbeat. A partition, a paused process or a clock step therefore
 /// counts very little.
 const STEP_MAX_US: i64 = 1_500_000;
 
-/// Counts, per leader and across terms, the time since the last lease during which this voter heard
-/// that leader.
+/// Measures how long each leader has sent heartbeats to this voter since the last committed lease.
+/// The time adds up across terms.
 #[derive(Debug, Default)]
 pub(super) struct StallWatch {
     newest_lease: FencingToken,

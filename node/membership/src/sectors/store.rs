@@ -72,7 +72,7 @@ impl SliStore {
         self.lock().shown.clone()
     }
 
-    /// Makes the next collection come within seconds, because a person is looking at the SLIs.
+    /// Requests the next collection within seconds, because a user is viewing the SLIs.
     pub fn watch(&self) {
         self.lock().is_watched = true;
     }
@@ -87,9 +87,9 @@ impl SliStore {
             .cloned()
     }
 
-    pub(super) fn show(&self, figures: SliSet) {
+    pub(super) fn show(&self, slis: SliSet) {
         let mut state = self.lock();
-        state.shown = figures;
+        state.shown = slis;
         state.is_watched = false;
     }
 

@@ -95,7 +95,7 @@ pub(super) async fn start(
 
     // Only a generation's original voters bootstrap its group. Later voters are added by its
     // existing members.
-    let founds = roster
+    let is_founder = roster
         .sectors
         .get(&sector)
         .is_some_and(|record| record.replaced == 0);
@@ -115,7 +115,7 @@ pub(super) async fn start(
     let initializer = group.clone();
     let cancelled = stop.clone();
     supervise::spawn_critical("sector-members", async move {
-        while founds && let Err(error) = initializer.initialize(&members).await {
+        while is_founder && let Err(error) = initializer.initialize(&members).await {
             tracing::warn!(%error, "cannot initialise the sector's Raft group");
             if matches!(
                 error,
@@ -153,10 +153,10 @@ pub(super) async fn start(
 }
 
 /// Returns the sector's current voters on the ledger. They sign their votes with their host keys.
-fn electorate(post: &MeshTransport, sector: SectorId) -> Electorate {
-    let context = *post.context();
-    let signer = post.clone();
-    let roster = post.roster().clone();
+fn electorate(transport: &MeshTransport, sector: SectorId) -> Electorate {
+    let context = *transport.context();
+    let signer = transport.clone();
+    let roster = transport.roster().clone();
     Electorate::changing(
         context,
         move || signer.key(),
@@ -180,7 +180,7 @@ impl Voter {
                 groups.stop(self.group.id()).await.ok();
                 return;
             }
-            if self.is_stale_leader() {
+            if self.poll_stale_leadership() {
                 tracing::warn!(sector = %self.sector, "still the Raft leader after a later \
                     election; restarting the Raft group");
                 groups.stop(self.group.id()).await.ok();
@@ -292,12 +292,12 @@ impl Voter {
         if !self
             .claim_for
             .as_ref()
-            .is_some_and(|(then, seen)| *then == leadership && Arc::ptr_eq(seen, &roster))
+            .is_some_and(|(checked, seen)| *checked == leadership && Arc::ptr_eq(seen, &roster))
         {
             if self
                 .claim_for
                 .as_ref()
-                .is_none_or(|(then, _)| *then != leadership)
+                .is_none_or(|(checked, _)| *checked != leadership)
             {
                 tracing::debug!(term = leadership.term, leader = ?leadership.leader, "Raft term or leader changed");
             }
@@ -332,7 +332,7 @@ impl Voter {
         let is_checked = self
             .claim_for
             .as_ref()
-            .is_some_and(|(then, _)| *then == leadership);
+            .is_some_and(|(checked, _)| *checked == leadership);
         leadership.is_leader
             && is_checked
             && self.claim.is_none()
@@ -345,12 +345,13 @@ impl Voter {
     /// openraft never aborts a leadership transfer, and sends no heartbeats during one. No response
     /// then tells the old leader of the new term, so it keeps its role for as long as it does not
     /// hear or accept the new leader.
-    fn is_stale_leader(&mut self) -> bool {
+    fn poll_stale_leadership(&mut self) -> bool {
         let now = self.sectors.post().now();
         let own = self.leadership();
 
-        let is_later = |known: Coordinator| {
-            known.term > own.term && generation_of(known.term) == self.group.id().generation
+        let is_later = |coordinator: Coordinator| {
+            coordinator.term > own.term
+                && generation_of(coordinator.term) == self.group.id().generation
         };
         let is_superseded = own.is_leader
             && self
@@ -382,8 +383,8 @@ impl Voter {
             **voter == self.sectors.post().me() || self.sectors.post().reaches(**voter)
         };
 
-        // An honest leader commits no lease without a quorum, a cluster or a candidate, which may
-        // be the leader itself.
+        // Expect leases only if an honest leader could commit them. That needs a quorum, a cluster
+        // with agents, and a candidate for its lead, such as the leader itself.
         let expects_leases = |leader: &u64| {
             !(is_leader || self.group.is_read_only() || self.sectors.is_retired())
                 && voters.iter().filter(is_up).count() > voters.len() / 2
@@ -445,7 +446,7 @@ impl Voter {
         }
 
         // Only one change of membership runs at a time.
-        let Ok(place) = Arc::clone(&self.changing).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.changing).try_acquire_owned() else {
             return;
         };
         let group = self.group.clone();
@@ -469,7 +470,7 @@ impl Voter {
                     tracing::warn!(%sector, "new sector voters did not catch up in time; will retry")
                 }
             }
-            drop(place);
+            drop(permit);
         });
     }
 
@@ -607,12 +608,12 @@ impl Voter {
                     self.sectors.on_health(self.sector, health.clone());
                 }
 
-                let word = SectorGossip::Summary {
+                let message = SectorGossip::Summary {
                     claim: claim.clone(),
                     summary,
                     health,
                 };
-                self.sectors.post().publish(lanes::TOPIC_SUMMARY, &word);
+                self.sectors.post().publish(lanes::TOPIC_SUMMARY, &message);
             }
             CoordinatorAction::AskFull { host, newest } => {
                 let notice = ControlNotice::AskFull {
@@ -626,18 +627,19 @@ impl Voter {
 
     /// Sends a delta to the connected members that replicate the sector but are not its voters.
     fn send_to_members(&self, delta: &SectorDelta) {
-        let post = self.sectors.post();
-        let roster = post.roster().load();
+        let transport = self.sectors.post();
+        let roster = transport.roster().load();
         let voters = members::voters(&roster, self.sector);
         for &node in roster.nodes.keys().filter(|node| !voters.contains(node)) {
-            if post.reaches(node) && roster.sectors_replicated_by(node).contains(&self.sector) {
-                post.notify(node, ControlNotice::Delta(delta.clone()));
+            if transport.reaches(node) && roster.sectors_replicated_by(node).contains(&self.sector)
+            {
+                transport.notify(node, ControlNotice::Delta(delta.clone()));
             }
         }
     }
 
     fn propose(&self, entry: &SectorEntry) {
-        let Ok(place) = Arc::clone(&self.proposals).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&self.proposals).try_acquire_owned() else {
             tracing::debug!(
                 limit = PROPOSALS_MAX,
                 "dropped Raft proposal: too many are in flight"
@@ -660,7 +662,7 @@ impl Voter {
                 Ok(Err(error)) => tracing::debug!(%error, %sector, "proposal failed"),
                 Err(_) => tracing::debug!(%sector, "proposal was not committed in time"),
             }
-            drop(place);
+            drop(permit);
         });
     }
 

@@ -15,16 +15,16 @@ use crate::control::MeshTransport;
 
 /// This node's state in each sector in which it votes.
 pub struct VoterGroups {
-    post: MeshTransport,
+    transport: MeshTransport,
     changes: Arc<Changes>,
     voter_states: Mutex<BTreeMap<SectorId, SharedVoterState>>,
     coordinated: Mutex<BTreeSet<SectorId>>,
 }
 
 impl VoterGroups {
-    pub(super) fn new(post: MeshTransport, changes: Arc<Changes>) -> Self {
+    pub(super) fn new(transport: MeshTransport, changes: Arc<Changes>) -> Self {
         Self {
-            post,
+            transport,
             changes,
             voter_states: Mutex::default(),
             coordinated: Mutex::default(),
@@ -71,7 +71,7 @@ impl VoterGroups {
 
     /// Handles a topology change: updates each coordinator's candidates for cluster lead.
     pub(super) fn on_topology(&self, roster: &Roster) {
-        let now = self.post.now();
+        let now = self.transport.now();
         for (sector, voter_state) in self.states() {
             let (clusters, others) = members::candidates(roster, sector);
             {
@@ -94,6 +94,6 @@ impl VoterGroups {
         let count = i64::try_from(coordinated.len()).unwrap_or(i64::MAX);
         drop(coordinated);
         self.changes.notify();
-        self.post.metrics().set_leads("coordinator", count);
+        self.transport.metrics().set_leads("coordinator", count);
     }
 }

@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::score::{Marks, SIGNIFICANCE};
 
-/// The largest p-value at which a loss against another server is a fault, if there is only one
-/// other. That takes at least 11 lost questions.
+/// Largest p-value at which scoring below another server of the same model (a twin) is a fault. It
+/// is divided by the number of twins. With one twin, a fault takes at least 11 lost questions.
 const TWIN_P_MAX: f64 = 0.001;
-/// The same for a loss against the baseline. It is smaller, because a lucky check can become the
-/// baseline, and then counts in every later comparison.
+/// Largest p-value at which scoring below the baseline is a fault. It is stricter, because a lucky
+/// check can become the baseline, and then skews every later comparison.
 const BASELINE_P_MAX: f64 = 0.0001;
 
 /// What is known about one server of a model. All marks are for the same questions.
@@ -23,7 +23,7 @@ pub struct Server<'a> {
     /// The marks of its latest score, which may be from an earlier check.
     pub marks: Option<&'a Marks>,
     pub baseline: Option<&'a Marks>,
-    /// What its previous check has found.
+    /// The fault that the server's previous check found.
     pub last_fault: Option<Fault>,
     pub is_quarantined: bool,
 }
@@ -34,7 +34,7 @@ pub enum Outcome {
     Scored,
     /// Its host responded, but it failed the questions without any reply.
     Unanswered,
-    /// It is available, but was busy or was not asked.
+    /// The server is available, but was busy or was not asked.
     Skipped,
     /// It was not asked, and is not available.
     Offline,
@@ -80,7 +80,7 @@ pub struct Review {
     pub lost: Vec<usize>,
 }
 
-/// What one check shows about a server, before its history counts.
+/// The result of one check for a server, before its earlier checks are taken into account.
 #[derive(Clone, Copy)]
 enum Finding<'a> {
     Unchecked,

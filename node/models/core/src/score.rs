@@ -141,11 +141,11 @@ pub struct Measurement<'a> {
     pub accuracy: f64,
 }
 
-/// Reorders `models`, which are in the order of a guess such as their size, so that better measured
-/// ones come first.
+/// Sorts `models` by measured accuracy, best first. They must already be ordered by a heuristic
+/// such as size.
 ///
-/// Sets differ in difficulty, so a model counts by its mean distance from the average on each set
-/// that it shares with another model. A model without such a set keeps its place.
+/// Question sets differ in difficulty, so a model's score is its mean distance from the average on
+/// each set that it shares with another model. A model without such a set keeps its position.
 pub fn rank<Model: Clone>(models: &mut [Model], measurements: &[Measurement]) {
     let mut leads = BTreeMap::<usize, Vec<f64>>::new();
     for own in measurements

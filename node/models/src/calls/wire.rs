@@ -70,7 +70,7 @@ pub(super) struct Open {
     pub(super) caller: CallerKind,
     /// The name of the token that pays. Each one has its own fair share of the slots.
     pub(super) token: Option<AgentName>,
-    /// It sets the call's priority, if it counts for the requester's account.
+    /// Sets the call's priority, if the requester's account may use this purpose.
     pub(super) purpose: Purpose,
     /// Set in a private mesh, whose members share the names of model files.
     pub(super) listed: Option<ListedFile>,
@@ -117,8 +117,8 @@ pub(super) struct Batch {
     pub(super) end: Option<Result<Completed, Failure>>,
 }
 
-/// What a host says about the emissions of an answer's tokens. Its receipts say the same. It moves
-/// no money.
+/// The host's inputs for estimating the emissions of an answer. Its receipts carry the same values.
+/// They do not affect the price.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct Consumption {
     /// The model's number of parameters, if known.

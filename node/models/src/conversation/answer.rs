@@ -55,8 +55,8 @@ impl MemberTurn<'_> {
         }
     }
 
-    /// The task's id depends only on the transcript, so a resumed turn finds the task of its first
-    /// attempt.
+    /// Gets the answer from an agent, as a task. The task's id depends only on the transcript, so a
+    /// resumed turn finds the task of its first attempt.
     async fn ask_agent(
         &self,
         state: &Conversation,
@@ -83,10 +83,10 @@ impl MemberTurn<'_> {
         })
         .await?;
 
-        let kept = reply.output.floor_char_boundary(ANSWER_BYTES_MAX);
-        let message = json!({ "role": "assistant", "content": reply.output.get(..kept) });
+        let kept_bytes = reply.output.floor_char_boundary(ANSWER_BYTES_MAX);
+        let message = json!({ "role": "assistant", "content": reply.output.get(..kept_bytes) });
         self.send_whole(&message).await;
-        let finish_reason = if kept < reply.output.len() {
+        let finish_reason = if kept_bytes < reply.output.len() {
             "length"
         } else {
             "stop"
@@ -234,6 +234,9 @@ impl MemberTurn<'_> {
                     .finish()
                     .await
                     .map(|summary| summary.completion.text().to_owned());
+                if let Err(error) = &text {
+                    tracing::debug!(reason = error.code, "a conversation's summary broke off");
+                }
                 Ok((
                     text.unwrap_or_default(),
                     reply
@@ -245,7 +248,10 @@ impl MemberTurn<'_> {
             Err(error) if matches!(error.status.as_u16(), 401..=404 | 408 | 429 | 502..=504) => {
                 Err(error)
             }
-            Err(_) => Ok(Default::default()),
+            Err(error) => {
+                tracing::debug!(reason = error.code, "a model did not write a summary");
+                Ok(Default::default())
+            }
         }
     }
 
@@ -350,7 +356,8 @@ impl MemberTurn<'_> {
         })
     }
 
-    /// Identifies this member. It differs after the conversation is deleted and created again.
+    /// Returns a hash that identifies this member. It changes if the conversation is deleted and
+    /// created again.
     fn key(&self, state: &Conversation) -> Hash {
         let text = format!(
             "{:?} {} {} {}",
@@ -403,7 +410,8 @@ impl MemberTurn<'_> {
     }
 }
 
-/// The tool calls of an incomplete answer are dropped, because their arguments may be incomplete.
+/// Converts a choice to an assistant message. The tool calls of an incomplete answer are dropped,
+/// because their arguments may be truncated.
 fn message_of(choice: &Choice, is_complete: bool) -> Value {
     let clipped = |text: &str| {
         text.get(..text.floor_char_boundary(ANSWER_BYTES_MAX))

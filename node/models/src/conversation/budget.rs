@@ -32,9 +32,9 @@ impl Calibration {
     /// Returns the calibration after one more measured prompt. The bounds limit the effect of a
     /// server that reports nonsense.
     ///
-    /// A short prompt cannot tell the template from the scale. It gets a constant term, because the
-    /// scale would otherwise be far too high, and it never replaces the measurement of a longer
-    /// prompt.
+    /// A short prompt cannot separate the template's fixed overhead from the scale. Its excess
+    /// tokens are attributed to the template, because the scale would otherwise be far too high. It
+    /// never replaces the measurement of a longer prompt.
     pub(super) fn after(self, estimated_tokens: u32, reported_tokens: u32) -> Self {
         if estimated_tokens < self.measured_tokens.min(LONG_PROMPT_TOKENS) {
             return self;
@@ -85,7 +85,8 @@ impl Budget {
             .map_or(default, |wanted| wanted.min(self.context_tokens / 2))
     }
 
-    /// The margin of 1/16 absorbs the error of the estimate for the new messages.
+    /// Returns the room for the prompt. A margin of 1/16 absorbs errors in the estimate of new
+    /// messages.
     pub(super) fn prompt_tokens(self) -> u32 {
         self.context_tokens - self.answer_tokens() - self.context_tokens / 16
     }
@@ -99,7 +100,7 @@ impl Budget {
         self.context_tokens / 8
     }
 
-    /// The most that they may take while the context has unused room.
+    /// The most that the other models' answers may take while the context has unused room.
     pub(super) const fn other_answers_tokens_max(self) -> u32 {
         self.context_tokens / 2
     }
@@ -108,9 +109,9 @@ impl Budget {
         self.context_tokens / 4
     }
 
-    /// Returns a smaller budget after the server refused a prompt of the predicted size as too
-    /// long. `stated_tokens` is the context size in the server's error. If that explains nothing,
-    /// the prediction was wrong.
+    /// Returns a smaller budget after the server refused a prompt of `predicted_tokens` as too
+    /// long. `stated_tokens` is the context size in the server's error. If it is missing or not
+    /// smaller than assumed, the prediction was wrong, and the budget shrinks by at least a third.
     pub(super) fn shrunk(self, predicted_tokens: u32, stated_tokens: Option<u32>) -> Self {
         let guess = (self.context_tokens / 3 * 2).min(predicted_tokens);
         Self {

@@ -19,8 +19,8 @@ use crate::{Gateway, OpenAiError};
 
 const MEMBERS_MAX: usize = 8;
 const FACTS_MAX: usize = 256;
-/// The names of models that cannot chat usually contain one of these words. They count if a server
-/// reports no kind.
+/// Words that usually appear in the names of models that cannot chat. They are used only if a
+/// server reports no kind.
 const NOT_CHAT_WORDS: [&str; 5] = ["embed", "rerank", "bge-", "minilm", "whisper"];
 
 /// Sends one text to an attached agent, and waits for its answer.
@@ -135,7 +135,7 @@ impl Chat {
         Ok(locked.state().row())
     }
 
-    /// Returns the budget of each member. That of an agent is not used.
+    /// Returns the token budget of each member. An agent's budget is unused.
     pub(super) async fn budgets(
         &self,
         state: &Conversation,

@@ -94,7 +94,8 @@ impl TurnReader {
         Ok(reply)
     }
 
-    /// Waits for the first chunk, so that an early error keeps its status.
+    /// Returns the reply as a stream. It first waits for one chunk, so that an early error keeps
+    /// its HTTP status.
     async fn into_stream(mut self) -> Result<Reply, OpenAiError> {
         let first = self.next_chunk().await?;
         let (sender, notes) = oneshot::channel();
@@ -144,7 +145,7 @@ impl TurnReader {
                     return Ok(Some(self.object(json!([]), self.usage()).to_string()));
                 }
                 other => {
-                    self.take_note(other);
+                    self.update_note(other);
                     continue;
                 }
             };
@@ -155,16 +156,17 @@ impl TurnReader {
         Ok(None)
     }
 
-    fn take_note(&mut self, event: TurnEvent) {
+    fn update_note(&mut self, event: TurnEvent) {
         match event {
             TurnEvent::Started { turn, .. } => self.note["turn"] = turn.into(),
             TurnEvent::Handover(_) => {
                 self.note["handovers"] = (self.note["handovers"].as_u64().unwrap_or(0) + 1).into()
             }
-            TurnEvent::Failed(failure) => self.note["failures"]
-                .as_array_mut()
-                .into_iter()
-                .for_each(|all| all.push(json!(failure))),
+            TurnEvent::Failed(failure) => {
+                if let Some(failures) = self.note["failures"].as_array_mut() {
+                    failures.push(json!(failure));
+                }
+            }
             _ => {}
         }
     }
@@ -200,7 +202,7 @@ impl TurnReader {
     }
 }
 
-/// Refuses what a transcript cannot represent.
+/// Rejects a request that cannot be recorded in a transcript.
 fn check(request: &Request) -> Result<(), OpenAiError> {
     if request.endpoint != Endpoint::Chat {
         return Err(OpenAiError::invalid(

@@ -18,7 +18,7 @@ pub(super) struct Member {
     pub(super) partner: Partner,
     pub(super) summary: String,
     pub(super) messages: Vec<Message>,
-    /// The text of its complete answer in the last turn, which the other models see.
+    /// The text of this member's complete answer in the last turn. The other models see it.
     pub(super) last_answer: Option<Arc<str>>,
     pub(super) calibration: Calibration,
     /// The context size of the last answer.
@@ -54,8 +54,8 @@ impl Member {
         }
     }
 
-    /// Returns a member with this context and another partner. What was measured about the old
-    /// partner is dropped.
+    /// Returns a member with the same context and a different partner. The measurements of the old
+    /// partner are dropped.
     pub(super) fn moved(&self, partner: Partner) -> Self {
         let Self {
             summary,
@@ -80,13 +80,14 @@ impl Member {
     /// Returns the context size to plan with, given the smallest one that the model's servers
     /// advertise now.
     pub(super) fn window(&self, advertised_tokens: Option<u32>) -> u32 {
-        let known = advertised_tokens
+        let assumed_tokens = advertised_tokens
             .or(self.context_tokens)
             .unwrap_or(CONTEXT_TOKENS_DEFAULT);
-        known.min(self.learned_tokens.unwrap_or(u32::MAX))
+        assumed_tokens.min(self.learned_tokens.unwrap_or(u32::MAX))
     }
 
-    /// Learns from an answer: the model's token counts, or the node of an agent.
+    /// Updates the token calibration from a model's answer, or pins an agent to the node that
+    /// answered.
     pub(super) fn observe(&mut self, answer: &MemberAnswer) {
         if let Partner::Agent { host, .. } = &mut self.partner {
             *host = host.or(answer.host);

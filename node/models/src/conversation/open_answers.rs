@@ -11,8 +11,8 @@ use mesh30k_types::caller::Payer;
 
 use super::error::ConversationError;
 
-/// Maximum number of open answers of one token, and of all tokens. Every conversation with one
-/// member can have a turn.
+/// Maximum number of open answers of one token, and of all tokens. It allows one turn at a time in
+/// every single-member conversation.
 const TOKEN_ANSWERS_MAX: usize = 64;
 const SHARED_ANSWERS_MAX: usize = 192;
 
@@ -30,7 +30,7 @@ impl Default for OpenAnswers {
 }
 
 impl OpenAnswers {
-    /// Counts a turn with this many `members`. The owner needs no permit.
+    /// Acquires a permit for a turn with this many `members`. The owner needs no permit.
     pub(super) fn admit(
         &self,
         payer: Payer,

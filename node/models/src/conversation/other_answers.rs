@@ -18,7 +18,7 @@ pub(super) fn preface<'a>(others: impl Iterator<Item = &'a Member>, tokens_max: 
     let mut answers: Vec<(String, &str)> = others
         .filter_map(|other| Some((other.partner.to_string(), other.last_answer.as_deref()?)))
         .collect();
-    // Short answers come first, so that the long ones get the room that they leave.
+    // Quote short answers first, so that the long ones can use the room left over.
     answers.sort_by_key(|(_, text)| text.len());
 
     let mut room = tokens_max.saturating_sub(estimate(HEADING) + estimate(ENDING));

@@ -12,8 +12,8 @@ const FACTS_HEADING: &str = "Pinned facts:\n";
 const SUMMARY_HEADING: &str = "Summary of the conversation so far:\n";
 /// Many chat templates require that the user speaks first.
 const OPENING: &str = "Continue.";
-/// A context never holds more than this, which keeps a request with inline images below the
-/// gateway's limit.
+/// Maximum size of a context in bytes. It keeps a request with inline images below the gateway's
+/// limit.
 const CONTEXT_BYTES_MAX: u64 = 3 << 19;
 /// Minimum size of one message's excerpt in a fallback summary.
 const EXCERPT_TOKENS_MIN: u32 = 24;
@@ -146,9 +146,9 @@ impl Prompt<'_> {
         )))
     }
 
-    /// Returns how many of the oldest messages a handover replaces. It keeps whole turns in a
-    /// quarter of the room. If the last turn is larger, it is kept as long as the result is at most
-    /// `kept_tokens_max`.
+    /// Returns how many of the oldest messages a handover replaces by a summary. It aims to keep as
+    /// many whole turns as fit in a quarter of the room. If the last turn alone is larger, that
+    /// turn is still kept, provided that it fits in `kept_tokens_max`.
     pub(super) fn cut(&self, kept_tokens_max: u32) -> usize {
         let cuts = self.cuts();
         let target = self.room_tokens() / 4;
@@ -194,7 +194,10 @@ impl Prompt<'_> {
             .member
             .calibration
             .estimate(self.left_after(self.summary_budget(), &[frame.tokens]));
-        let Some(older) = self.member.messages.get(..count).filter(|_| room > 0) else {
+        if room == 0 {
+            return Ok(None);
+        }
+        let Some(older) = self.member.messages.get(..count) else {
             return Ok(None);
         };
 
@@ -272,14 +275,15 @@ impl Prompt<'_> {
         all.collect()
     }
 
-    /// An agent's output is not shown to models.
+    /// Returns the other members that are models. An agent's output is not shown to models.
     fn other_models(&self) -> impl Iterator<Item = &Member> {
         self.members
             .iter()
             .filter(|other| other.is_model() && !std::ptr::eq(*other, self.member))
     }
 
-    /// Returns the text before the user's new message. It is empty if there is no such message.
+    /// Returns the quotations of the other models' answers that precede the user's new message. It
+    /// is empty if the turn has no user message.
     fn other_answers(&self) -> String {
         if !self.asked.iter().any(|message| message.is_from("user")) {
             return String::new();
@@ -298,8 +302,8 @@ impl Prompt<'_> {
         self.member.messages.iter().chain(self.asked)
     }
 
-    /// Also tells for each message whether it has tool calls that got no result. Servers refuse
-    /// such calls, which would block the conversation.
+    /// Like [`Self::latest`], with a flag for each message whose tool calls got no result. Servers
+    /// reject such calls, which would block the conversation.
     fn latest_with_abandoned(&self) -> impl Iterator<Item = (&Message, bool)> {
         self.latest()
             .zip(self.latest().skip(1).map(Some).chain([None]))
@@ -335,6 +339,8 @@ impl Prompt<'_> {
         taken.fold(budget.prompt_tokens(), u32::saturating_sub)
     }
 
+    /// Returns the room that a message takes: its tokens, or its share of
+    /// [`CONTEXT_BYTES_MAX`] if that is larger.
     fn cost(&self, message: &Message) -> u32 {
         let by_bytes =
             message.json.len() as u64 * u64::from(self.budget.context_tokens) / CONTEXT_BYTES_MAX;
@@ -355,7 +361,8 @@ impl Prompt<'_> {
         }
     }
 
-    /// The summary is clipped again, because the budget may have shrunk since it was written.
+    /// Returns the summary with its heading. It is clipped again, because the budget may have
+    /// shrunk since it was written.
     fn summary_text(&self) -> String {
         let summary = self.clip_summary(&self.member.summary);
         if summary.is_empty() {
@@ -366,7 +373,7 @@ impl Prompt<'_> {
     }
 }
 
-/// A place before a message.
+/// A position before a message, at which a handover can split the context.
 struct Cut {
     index: usize,
     /// The size of the messages from here on.

@@ -29,6 +29,7 @@ pub(super) fn plan_handovers(prompts: &[Prompt]) -> Vec<usize> {
     prompts.iter().enumerate().map(cut).collect()
 }
 
+/// Returns the member that should hand over before its context is full, if any.
 fn early_member(prompts: &[Prompt]) -> Option<usize> {
     let over_half = prompts
         .iter()
@@ -42,8 +43,9 @@ fn early_member(prompts: &[Prompt]) -> Option<usize> {
         .iter()
         .zip(0..)
         .any(|((turns_left, _), earlier)| *turns_left < earlier);
-    deadlines
-        .first()
-        .filter(|_| would_collide || deadlines.len() == prompts.len())
-        .map(|(_, index)| *index)
+    if would_collide || deadlines.len() == prompts.len() {
+        deadlines.first().map(|(_, index)| *index)
+    } else {
+        None
+    }
 }

@@ -15,7 +15,8 @@ use super::member::Member;
 use super::message::{Message, text_of};
 use super::prompt::Prompt;
 
-/// A conversation, without the messages that have left all contexts.
+/// The current state of a conversation. It omits old messages that every member has already
+/// summarised.
 #[derive(Clone, Debug)]
 pub(super) struct Conversation {
     pub(super) name: AgentName,
@@ -159,8 +160,8 @@ impl Conversation {
         Ok(changes)
     }
 
-    /// Returns the change that hands the conversation over to `partners`, or `None` if they have it
-    /// already. An agent that is named again without a node stays on its node.
+    /// Returns the change that hands the conversation over to `partners`, or `None` if they are
+    /// already its partners. An agent that is named again without a node stays on its node.
     pub(super) fn move_change(&self, mut partners: Vec<Partner>) -> Option<Change> {
         let mut current = self.partners();
         for partner in &mut partners {
@@ -290,8 +291,8 @@ impl Conversation {
         }
     }
 
-    /// A partner that stays keeps its context. A new one takes over that of a partner that leaves,
-    /// or else copies the first member's.
+    /// Replaces the partners. A partner that stays keeps its context. A new one inherits the
+    /// context of a partner that leaves, or else copies the first member's.
     fn move_to(&mut self, partners: &[Partner]) {
         self.close_turn();
 

@@ -23,7 +23,7 @@ use super::stagger::plan_handovers;
 use super::store::Locked;
 use crate::{OpenAiError, RequestBody};
 
-/// Number of events that wait for a slow client before the members wait too.
+/// Number of events buffered for a slow client before backpressure stops the members.
 const EVENTS_MAX: usize = 256;
 /// Maximum number of JSON values in the messages of one turn. A parsed value can take a hundred
 /// times its size.
@@ -112,11 +112,10 @@ impl Chat {
         }
 
         // Plan the turn on a copy of the state, so that a refusal leaves the transcript unchanged.
-        let mut changes = Vec::from_iter(
-            partners
-                .filter(|_| has_one_model)
-                .and_then(|new| state.move_change(new)),
-        );
+        let mut changes = Vec::new();
+        if has_one_model && let Some(partners) = partners {
+            changes.extend(state.move_change(partners));
+        }
         changes.extend(state.after(&changes).begin_turn(messages)?);
         let next = state.after(&changes);
         let budgets = self

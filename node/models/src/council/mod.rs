@@ -5,8 +5,8 @@
 //! models, `prompt` writes the request of each call, and `report` describes the result.
 //!
 //! Each call is an ordinary one, so it is routed, checked, billed and logged like any other. The
-//! client gets the winner's reply unchanged, apart from its bill. A reply that nothing can overrule
-//! is streamed while it is written. Dropping the future or the stream cancels all calls.
+//! client gets the winner's reply unchanged, apart from its bill. A reply that is certain to win is
+//! streamed as it is generated. Dropping the future or the stream cancels all calls.
 
 mod prompt;
 mod report;
@@ -31,7 +31,7 @@ use crate::calls::Fallback;
 use crate::progress::Progress;
 use crate::{Gateway, OpenAiError, Reply, Request, Summary};
 
-/// One request, from its first call to its reply.
+/// One request to a council, from its first call to its reply.
 pub(crate) struct Meeting {
     gateway: Gateway,
     prompt: Prompt,
@@ -50,7 +50,7 @@ struct Call {
     result: Option<Result<Reply, OpenAiError>>,
 }
 
-/// A call that ends with its number and its reply.
+/// A call in progress. It resolves to the call's number and its reply.
 type Running = BoxFuture<'static, (usize, Result<Arrived, OpenAiError>)>;
 
 enum Arrived {
@@ -126,8 +126,8 @@ impl Gateway {
 }
 
 impl Meeting {
-    /// Makes the calls. Returns when the reply is complete, or when a stream has begun that nothing
-    /// can overrule.
+    /// Makes the calls. Returns when the reply is complete, or when a stream that is certain to win
+    /// has begun.
     pub(crate) async fn run(
         mut self,
         mut progress: Option<Progress>,
@@ -226,7 +226,7 @@ impl Meeting {
                 .for_call(&model, duty, number, &Vec::from_iter(drafts))
         };
 
-        // A call that another can replace does not wait for its host to return.
+        // If a fallback model exists, do not wait for an unreachable host to return.
         let fallback = if self.council.has_stand_in(number) {
             Fallback::Remaining
         } else {
@@ -259,7 +259,7 @@ impl Meeting {
                 reply = gateway.check(checks, reply).await?;
             }
 
-            if is_final && reply.has_begun().await? {
+            if is_final && reply.wait_for_first_token().await? {
                 return Ok(Arrived::Begun(reply));
             }
             reply.finish().await?;
@@ -339,8 +339,8 @@ impl Meeting {
             .filter_map(|it| it.as_ref().err().cloned())
             .collect();
 
-        // A weak answer must not hide that the user's own limit has kept the other models from
-        // answering.
+        // If a freeze or the user's budget kept other models from answering, report that error
+        // instead of returning an unconfirmed answer.
         let is_weak = matches!(outcome, Outcome::Unconfirmed | Outcome::Tied);
         if outcome == Outcome::Failed || (is_weak && errors.iter().any(report::is_own_limit)) {
             return Err(report::failure(&sources, errors));

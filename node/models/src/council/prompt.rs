@@ -14,14 +14,16 @@ use serde_json::{Value, json};
 
 use crate::{OpenAiError, Request, RequestBody};
 
-/// Each call has a copy of the request, but the caller's memory limit counts only one.
+/// Maximum size of a request to a council. Each call has its own copy, but the caller's memory
+/// limit counts only one.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 /// The temperature of samples, unless the request has a positive one. Wang et al. use it in
 /// "Self-Consistency Improves Chain of Thought Reasoning in Language Models", arXiv:2203.11171.
 const SAMPLE_TEMPERATURE: f64 = 0.7;
-/// The sources have this much of each reply, and a merge has this much of each draft.
+/// Maximum length of each reply in the sources, and of each draft in a merge.
 const TEXT_CHARS_MAX: usize = 32 << 10;
-/// A model must not call a tool because another model's draft tells it to.
+/// Fields that are removed when an instruction is appended, so that a model cannot call a tool
+/// because another model's draft tells it to.
 const TOOL_FIELDS: [&str; 5] = [
     "tools",
     "tool_choice",
@@ -149,7 +151,8 @@ impl Prompt {
         match duty {
             Duty::Single | Duty::Escalation => {}
             Duty::Vote => ask_for_marked_answer(&mut request.body, request.endpoint),
-            // Samples that are equal by construction would always agree.
+            // Samples need randomness. With temperature 0 or a shared seed, they would always
+            // agree.
             Duty::Sample => {
                 ask_for_marked_answer(&mut request.body, request.endpoint);
                 if request
@@ -168,7 +171,7 @@ impl Prompt {
             Duty::Merge => instruct(
                 &mut request.body,
                 request.endpoint,
-                &merge_instruction(&Vec::from_iter(drafts.iter().copied().map(start))),
+                &merge_instruction(&Vec::from_iter(drafts.iter().copied().map(truncated))),
             ),
         }
         request
@@ -211,9 +214,9 @@ impl Prompt {
         let final_answer = answer
             .as_ref()
             .filter(|answer| !answer.is_whole_reply())
-            .map(|answer| start(answer.text()).to_owned());
+            .map(|answer| truncated(answer.text()).to_owned());
         let state = SourceState::Answered {
-            text: start(text).to_owned(),
+            text: truncated(text).to_owned(),
             final_answer,
             is_cut_off,
         };
@@ -240,7 +243,7 @@ fn is_user(message: &Value) -> bool {
     message["role"] == "user"
 }
 
-fn start(text: &str) -> &str {
+fn truncated(text: &str) -> &str {
     text.split_at(
         text.char_indices()
             .nth(TEXT_CHARS_MAX)

@@ -8,16 +8,16 @@ use mesh30k_types::failure::FailureCode;
 
 use crate::OpenAiError;
 
-/// The sources have at most this much of a call's error.
+/// Maximum length of a call's error in the sources.
 const ERROR_CHARS_MAX: usize = 300;
-/// A vote names its answer with at most this many characters. The call has more.
+/// Maximum length of the answer quoted in a vote. The call's own entry has more of it.
 const VOTE_CHARS_MAX: usize = 200;
 
 pub(super) fn one_line(error: &OpenAiError) -> String {
     plain_line(&format!("{:.ERROR_CHARS_MAX$}", error.message))
 }
 
-/// Returns the votes, unless they are all drafts, of which no two are alike.
+/// Converts the groups to votes. Returns none if all replies are free text and no two are equal.
 pub(super) fn votes(groups: Vec<Group<usize>>) -> Vec<Vote> {
     if groups
         .iter()
@@ -88,7 +88,7 @@ pub(super) fn failure(sources: &Sources, errors: Vec<OpenAiError>) -> OpenAiErro
     };
     let message = format!("the council has no answer ({}){paid}", reasons.join("; "));
 
-    // Without a limit of the user's own, the strongest model's error counts.
+    // Prefer an error that the user can act on. Otherwise use that of the last call.
     match errors.into_iter().max_by_key(is_own_limit) {
         // A retry would pay for the replies again.
         Some(error) if error.is_retryable && !cost.is_zero() => OpenAiError::failed(message),

@@ -1,5 +1,5 @@
-//! Chooses the models of a council: those that the user has named, or the best for their cost in a
-//! check, or else the three best by their sizes.
+//! Chooses the models of a council. It uses the models that the user named. Failing that, it uses
+//! those with the best accuracy for their cost in a check, or else the three largest.
 
 use std::cmp::Reverse;
 
@@ -47,8 +47,8 @@ struct LeftOut<'a> {
 }
 
 impl Seats {
-    /// Seats the models for a request that asks for `mode`. A check may replace a cascade with one
-    /// model.
+    /// Chooses the models for a request that asks for `mode`. The results of a check may replace a
+    /// cascade with a single model.
     pub(super) fn choose(
         selection: &Selection,
         rows: &[ModelRow],
@@ -80,7 +80,8 @@ impl Seats {
 
     /// Returns how often this council was right in its check, when it had this outcome.
     pub(super) fn in_check(&self, outcome: Outcome, calls: &[Source]) -> Option<CheckedOutcome> {
-        // The check says nothing about a council that has lost a call, or has reached other weights.
+        // The check's results do not apply if a call failed, or was answered with different
+        // weights.
         for call in calls {
             let score = self.score_of(&call.model)?;
             let is_as_checked = match call.state {
@@ -117,7 +118,7 @@ impl Seats {
         self.scores.get(seat)
     }
 
-    /// Makes the last model the strongest.
+    /// Creates the seats. The last of `models` counts as the strongest.
     fn new(models: Vec<String>, mode: Mode, warnings: Vec<String>) -> Self {
         let mut voters: Vec<usize> = (0..models.len()).collect();
         let strongest = voters.pop();
@@ -156,7 +157,7 @@ impl<'a> Candidates<'a> {
                     warnings.push(format!(
                         "{name} is not among the chat models that are served now"
                     ));
-                    // The list of models lacks a host that was slow to respond. A call can still
+                    // The list of models omits a host that was slow to respond. A call may still
                     // reach it.
                     self.selection.trusts_everybody().then(|| name.to_string())
                 }
@@ -311,8 +312,9 @@ impl<'a> Candidates<'a> {
         !self.selection.scores_of(row, &self.ranked).is_empty()
     }
 
-    /// Returns the models that one check has measured, in their order. Of the checks of the first
-    /// model, it takes the one with the most of these models, and then with the most questions.
+    /// Returns the models that one check has measured, with their scores, in the order of `models`.
+    /// Among the checks that include the first model, it picks the one that covers the most of
+    /// `models`, and then the one with the most questions.
     fn widest_check(&self, models: &[&'a ModelRow]) -> Vec<(&'a ModelRow, &'a Score)> {
         let scores: Vec<Vec<&'a Score>> = models
             .iter()

@@ -28,7 +28,7 @@ pub(crate) struct Catalog {
 /// The listings at one block.
 pub(crate) struct Snapshot {
     pub(crate) height: Height,
-    /// It includes the candidates, under their temporary names.
+    /// Includes the candidate files, under their temporary names.
     pub(crate) models: BTreeMap<AgentName, ModelListing>,
     /// The file that each model had before its last replacement.
     pub(crate) previous: Vec<ModelListing>,
@@ -92,8 +92,8 @@ impl Catalog {
         now: TimeMs,
     ) -> Result<BTreeMap<AgentName, ModelListing>, StateError> {
         let mut models = BTreeMap::new();
-        // With a limit, one member's listings could push out the others'. Each member's share of
-        // the state bounds them.
+        // The query has no limit, because one member's listings could otherwise push out the
+        // others'. Each member's quota of ledger state bounds the total.
         for (id, record) in query::models(state, &self.services.account(), usize::MAX)? {
             let Some(model) = ModelListing::of(id, &record).filter(|it| !it.is_expired(now)) else {
                 continue;
@@ -102,8 +102,8 @@ impl Catalog {
                 continue;
             };
 
-            // A member could name a model like the agent of another one, whose own name is too long
-            // for an agent.
+            // A long model name maps to a shortened agent name. A member could list a model under
+            // exactly that short name to impersonate the original.
             let is_impostor = models.contains_key(&name) && model.name == name.as_str();
             // The models of a removed member are no longer trusted.
             if !is_impostor && query::node(state, model.node)?.is_some() {
@@ -111,7 +111,8 @@ impl Catalog {
             }
         }
 
-        // A host that serves a model by name also loads its candidates.
+        // A host that serves a model by name also loads its candidates. So drop any candidate whose
+        // seller may not replace that model.
         let mut untrusted = Vec::new();
         for (name, candidate) in models.iter().filter(|(_, model)| model.is_candidate()) {
             let holder = agent_name_of(candidate.final_name())

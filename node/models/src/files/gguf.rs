@@ -7,7 +7,7 @@ use std::io::{self, BufReader, ErrorKind, Read, Take};
 
 use mesh30k_models_core::calls::ModelKind;
 
-/// A header with a vocabulary of 260,000 tokens has about 15 MiB.
+/// Maximum size of a header. One with a vocabulary of 260,000 tokens has about 15 MiB.
 const HEADER_BYTES_MAX: u64 = 128 << 20;
 /// Only the start of a longer string is kept.
 const TEXT_BYTES_MAX: u64 = 128;
@@ -18,8 +18,8 @@ const UINT32: u64 = 4;
 const STRING: u64 = 8;
 const ARRAY: u64 = 9;
 const BOOL: u64 = 7;
-/// The value of `pooling_type` for a reranker. Those below it, except 0, turn a text into one
-/// vector.
+/// The value of `pooling_type` for a reranker. The values 1 to 3 mean an embedding model, and 0
+/// means no pooling.
 const POOLING_RANK: u64 = 4;
 
 /// The reason why a file is not a usable GGUF file. Each message continues "cannot add FILE: ".
@@ -134,8 +134,8 @@ impl Header {
 struct Parser<R>(Take<BufReader<R>>);
 
 impl<R: Read> Parser<R> {
-    /// Returns the header and the size that the file must have. Each turn of a loop consumes input,
-    /// which bounds it.
+    /// Returns the header and the minimum size of the file. Every loop iteration consumes input, so
+    /// hostile counts cannot cause an endless loop.
     fn header(&mut self) -> Result<(Header, u64)> {
         let version = self.integer(4)?;
         if !matches!(version, 2 | 3) {
@@ -216,7 +216,7 @@ impl<R: Read> Parser<R> {
         Ok((header, data_start.saturating_add(data_bytes)))
     }
 
-    /// Like llama.cpp, this refuses nested arrays.
+    /// Skips a metadata value. Like llama.cpp, it rejects nested arrays.
     fn skip_value(&mut self, kind: u64) -> Result<()> {
         let (kind, count) = if kind == ARRAY {
             (self.integer(4)?, self.integer(8)?)

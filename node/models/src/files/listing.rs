@@ -6,7 +6,8 @@ use mesh30k_types::blob::BlobRef;
 
 use super::{FileSet, Header};
 
-/// Three such values, the other fields and a stage fit into a listing's description.
+/// Maximum size of one value. Three such values, the other fields and a stage fit into a listing's
+/// description.
 const VALUE_BYTES_MAX: usize = 224;
 
 /// Returns the description of a model's listing.

@@ -21,7 +21,7 @@ pub(crate) struct LocalFiles {
     pub(crate) size_bytes: u64,
     /// The header of the first part, with the tensors of all parts.
     pub(crate) header: Header,
-    /// The files in the store that these paths, and those of the other parts, lead to.
+    /// The real paths of all parts and the projector in the blob store.
     pub(crate) blobs: Vec<PathBuf>,
     /// The symbolic links of a split model. They are removed when this value is dropped.
     pub(crate) _links: Option<TempDir>,

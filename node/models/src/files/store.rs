@@ -1,7 +1,7 @@
 //! Fetches a model's files into the blob store, and deletes them once their listing is closed.
 //!
-//! The pin of such a file names its listing. A pin that the owner has made does not, and is never
-//! removed here. The file that a model had before its last replacement stays for a rollback.
+//! A pin made here names its listing. The owner's own pins name none, and are never removed here. A
+//! model's previous file is kept after a replacement, to allow a rollback.
 
 use std::sync::Arc;
 
@@ -18,9 +18,10 @@ use super::{Catalog, FileSet, LISTING_BYTES_MAX, ModelListing};
 /// How far the owner trusts a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
-    /// The owner has made the listing, or has chosen it by its id. It may name a private blob.
+    /// The owner made the listing, or chose it by its id. The listing may name a private blob.
     Chosen,
-    /// It may name only a public blob, because a hash is no secret.
+    /// Another member made the listing. It may name only a public blob, because knowing a hash must
+    /// not grant access.
     Member,
 }
 
@@ -45,7 +46,7 @@ pub(crate) async fn fetch(
 
     let mut is_public = false;
     if !stored.is_some_and(|info| info.is_complete && info.replica_for.is_none()) {
-        // A spare copy must not keep this node from serving a model.
+        // If space is short, delete previous files that other nodes added, and check again.
         if check_room_to_fetch(services, model).await.is_err() {
             Box::pin(delete_unlisted(services, catalog, KeepPrevious::Own)).await?;
             check_room_to_fetch(services, model).await?;
@@ -68,7 +69,10 @@ pub(crate) async fn fetch(
                 | BlobError::DiskFull
                 | BlobError::DiskTooSmall { .. }),
             ) => Err(error),
-            Err(_) => fetch_from_any_node(services, model, trust).await,
+            Err(error) => {
+                tracing::debug!(model = model.name, %error, "cannot fetch a model from its seller");
+                fetch_from_any_node(services, model, trust).await
+            }
         };
         let info = fetched.map_err(|error| {
             Failure::failed(format!(
@@ -103,8 +107,10 @@ pub(crate) async fn fetch(
     // Other models may have been pinned during the transfer.
     if let Err(full) = check_room_to_fetch(services, model).await {
         if is_foreign {
-            // Without a pin, the copy would pass for a private one, and be refused.
-            drop(services.blobs.remove(&hash).await);
+            // An unpinned copy would later look like a private blob, and be refused.
+            if let Err(error) = services.blobs.remove(&hash).await {
+                tracing::debug!(blob = hash, %error, "cannot remove a model that does not fit");
+            }
         }
         return Err(full);
     }
@@ -171,9 +177,9 @@ pub(super) fn files(
 
     let claimed = model.size_bytes;
     match files.size_bytes() {
-        found if found == claimed => Ok(files),
-        found => Err(Failure::failed(format!(
-            "listing {id} claims {claimed} bytes, but has {found}"
+        actual if actual == claimed => Ok(files),
+        actual => Err(Failure::failed(format!(
+            "listing {id} claims {claimed} bytes, but has {actual}"
         ))),
     }
 }
@@ -236,8 +242,8 @@ async fn fetch_from_any_node(
 
 async fn check_room_to_fetch(services: &Services, model: &ModelListing) -> Result<(), Failure> {
     let blobs = services.blobs.clone();
-    let kept = blocking(move || blobs.list(0)).await;
-    let kept_bytes = kept
+    let stored_blobs = blocking(move || blobs.list(0)).await;
+    let kept_bytes = stored_blobs
         .iter()
         .fold(0_u64, |sum, info| sum.saturating_add(info.total_bytes));
     let (_, quota_bytes) = services.blobs.usage();
@@ -298,8 +304,8 @@ fn is_closed(services: &Services, id: Hash) -> Result<bool, StateError> {
     })
 }
 
-/// Deletes what an interrupted [`fetch`] has left of a model, if that was removed or replaced. It
-/// has no pin yet.
+/// Deletes the partial, unpinned files of an interrupted [`fetch`], if the model has since been
+/// removed or replaced.
 pub(crate) async fn discard_download(
     services: &Services,
     catalog: &Catalog,
@@ -341,7 +347,8 @@ pub(crate) async fn delete_unlisted(
 
         let hash = blob.hash.to_string();
         let outcome = match services.blobs.remove(&hash).await {
-            // Another node may be downloading it. With its pin, it is tried again.
+            // Another node may be downloading it. Restore the pin, so that the next cleanup
+            // retries.
             Err(BlobError::InUse(_)) => {
                 let blobs = services.blobs.clone();
                 blocking(move || blobs.pin(&hash, pin).map(drop)).await

@@ -147,7 +147,7 @@ impl RequestBody {
     }
 
     fn encode(&self, is_kept: impl Fn(&str) -> bool) -> Vec<u8> {
-        // A buffer that grows would end at twice the size.
+        // Allocate once, because a growing buffer could end up twice as large as needed.
         let mut bytes = Vec::with_capacity(self.size_bytes());
         let fields = self
             .0

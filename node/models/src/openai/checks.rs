@@ -22,10 +22,9 @@ impl Tap {
     }
 
     pub(super) fn feed(&self, bytes: &[u8]) {
-        self.0
-            .lock()
-            .iter_mut()
-            .for_each(|output| output.feed(bytes));
+        if let Some(output) = self.0.lock().as_mut() {
+            output.feed(bytes);
+        }
     }
 
     fn take(self) -> Option<Output> {
@@ -52,8 +51,8 @@ impl Gateway {
         })
     }
 
-    /// Checks `reply` when it is complete. If a check can block it, waits until then, so that no
-    /// event leaves earlier.
+    /// Applies the requester's checks to `reply` once it is complete. If any check can block, this
+    /// waits for the whole reply, so that the client sees no event before the verdict.
     pub(crate) async fn check(
         &self,
         requested: RequesterChecks,
@@ -68,8 +67,8 @@ impl Gateway {
                 .take()
                 .ok_or_else(|| OpenAiError::failed("the answer was checked twice"))?;
             let verdict = attached.check(&requested.checks, output, &[]).await;
-            // Without this, the closure would capture only the checks, and not their share of the
-            // memory.
+            // Naming `requested` makes the closure capture all of it, including its memory permit,
+            // and not only the field `checks`.
             drop(requested);
 
             if let Some(reason) = verdict.blocked {

@@ -35,8 +35,8 @@ impl Dropped {
         dropped
     }
 
-    /// A request needs a hosted tool if it chooses that tool, or has no other. The request's check
-    /// then refuses it.
+    /// Removes the optional hosted tools. A hosted tool stays if `tool_choice` selects it, or if no
+    /// other tool would remain. The request then fails its check.
     fn take_tools(&mut self, body: &mut RequestBody) {
         let Ok(Some(tools)) = body.get::<Vec<RequestBody>>("tools") else {
             return;

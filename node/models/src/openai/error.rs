@@ -95,7 +95,7 @@ impl OpenAiError {
 
         let text = String::from_utf8_lossy(body);
         let json = parse_untrusted::<Value>(body).unwrap_or_default();
-        let said = json.pointer("/error/message").and_then(Value::as_str);
+        let server_message = json.pointer("/error/message").and_then(Value::as_str);
         let foreign = || format!("the agent answered: {:.FOREIGN_CHARS_MAX$}", text.trim());
 
         Self {
@@ -104,7 +104,7 @@ impl OpenAiError {
             ..Self::new(
                 status,
                 "model_server_error",
-                said.map_or_else(foreign, str::to_owned),
+                server_message.map_or_else(foreign, str::to_owned),
             )
         }
     }

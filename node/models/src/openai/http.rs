@@ -305,8 +305,9 @@ fn events(
 
 /// Returns the next text of a stream, and the reply unless that text is the last.
 ///
-/// The text has all events that are ready, such as a whole answer that a check has held back. The
-/// server can count it against the caller's memory, but not the events that stay in the reply.
+/// The text includes all events that are ready, such as a whole answer that a check has held back.
+/// The API server can count this text against the caller's memory limit, but cannot count events
+/// that stay inside the reply.
 async fn next_text(
     reply: Result<Reply, OpenAiError>,
 ) -> Result<(String, Option<Reply>), OpenAiError> {

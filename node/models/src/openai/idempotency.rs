@@ -19,8 +19,8 @@ use super::error::OpenAiError;
 /// node has at most 256 of them, and the owner.
 const TOKENS_MAX: usize = 257;
 const KEYS_PER_TOKEN_MAX: usize = 1_024;
-/// Beyond this size the oldest answers are dropped. Their keys stay, so a repeat is refused instead
-/// of paid.
+/// Maximum size of one token's cached answers. Beyond it the oldest answers are dropped. Their keys
+/// stay, so a repeated request is refused instead of being paid for again.
 const BYTES_PER_TOKEN_MAX: usize = 4 << 20;
 
 /// A finished HTTP response.

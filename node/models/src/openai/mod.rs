@@ -1,8 +1,8 @@
 //! The OpenAI-compatible gateway.
 //!
-//! The gateway is faithful: a request reaches the model server unchanged, apart from what is
-//! [`Dropped`], and so does the answer reach the client. It adds only the bill. `http` turns an
-//! HTTP request into a [`Request`], and a [`Reply`] into an HTTP response.
+//! The gateway is transparent: a request reaches the model server unchanged, apart from what is
+//! [`Dropped`], and the answer reaches the client unchanged, apart from the added bill. `http`
+//! turns an HTTP request into a [`Request`], and a [`Reply`] into an HTTP response.
 
 mod body;
 mod checks;
@@ -65,7 +65,7 @@ impl Gateway {
 
     /// Describes the problems that the checks of models have found.
     pub fn alerts(&self, now: TimeMs) -> Vec<String> {
-        // If the ledger cannot be read, an alert too many is better than one too few.
+        // Skip the alerts about replaced files. If the ledger cannot be read, show them all.
         let mut replaced = Vec::new();
         if let Ok(listed) = self.models.catalog().current() {
             replaced.extend(listed.previous.iter().map(|file| file.blob.hash));

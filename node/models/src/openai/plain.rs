@@ -134,8 +134,8 @@ impl PlainText {
         }
     }
 
-    /// A program cannot say why it stopped, and may ignore the limit. An answer counts as cut if it
-    /// ends at the limit.
+    /// Returns whether the answer ended exactly at the token limit. A program cannot say why it
+    /// stopped, so this is the only sign of truncation.
     fn is_cut(&self, usage: Usage) -> bool {
         self.max_tokens
             .is_some_and(|most| usage.completion_tokens == most)

@@ -82,7 +82,7 @@ pub struct Reply {
     /// The source of a stream that this node composes.
     composed: Option<BoxStream<'static, Result<Event, OpenAiError>>>,
     ready: VecDeque<Event>,
-    /// The event that tells the client that the answer is complete. It waits until that is certain.
+    /// The stream's terminator, such as `[DONE]`. It is held back until all hooks have passed.
     last: Option<Event>,
     failure: Option<OpenAiError>,
     hooks: VecDeque<Hook>,
@@ -242,7 +242,7 @@ impl Reply {
 
     /// Reads a stream until the model has begun to answer or to think, and keeps the events.
     /// Returns `false` if the reply has ended before that, or is no stream.
-    pub(crate) async fn has_begun(&mut self) -> Result<bool, OpenAiError> {
+    pub(crate) async fn wait_for_first_token(&mut self) -> Result<bool, OpenAiError> {
         while self.source.is_some() {
             let first = self.summary.completion.choices.first();
             if first.is_some_and(|it| !(it.text.is_empty() && it.reasoning.is_empty())) {

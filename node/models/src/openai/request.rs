@@ -92,8 +92,9 @@ impl Request {
         Ok(self.body.get(MESH_FIELD)?.unwrap_or_default())
     }
 
-    /// Returns the request's limit on the generated tokens of one choice. Servers differ in which
-    /// field wins, so this is the largest. Invalid values are left for the server to refuse.
+    /// Returns the request's limit on the generated tokens of one choice. Servers disagree on which
+    /// field takes precedence, so this is the largest of them. Invalid values are left for the
+    /// server to reject.
     pub fn max_tokens(&self) -> Option<u32> {
         let info = self.endpoint.info();
         if !info.product.has_tokens() {
@@ -109,7 +110,7 @@ impl Request {
     /// prompts.
     fn choices(&self) -> u32 {
         let prompt = self.body.value("prompt");
-        // A list with numbers is one prompt, as tokens.
+        // A list of numbers is a single prompt, given as token ids.
         let prompts = prompt
             .as_array()
             .filter(|items| !items.iter().any(Value::is_number))
@@ -175,8 +176,8 @@ impl Request {
         Ok(self.group.clone().unwrap_or_else(|| CallGroup::new(limit)))
     }
 
-    /// Hashes `prompt_cache_key`, or else the messages up to the first from the user, which every
-    /// later turn repeats.
+    /// Returns the key for session affinity. It is the hash of `prompt_cache_key`, or else of the
+    /// messages up to the first user message, which every later turn repeats.
     pub(crate) fn affinity(&self) -> Option<Hash> {
         let hash = |parts: &[&[u8]]| Hash::derive("mesh30k conversation affinity", parts);
         if let Some(key) = self.body.raw("prompt_cache_key") {
@@ -190,7 +191,8 @@ impl Request {
             .position(|message| message.get("role").is_some_and(|role| role == "user"))?;
         messages.truncate(first.saturating_add(1));
 
-        // Anthropic's clients move this mark to the latest message in each turn.
+        // Ignore `cache_control`, which Anthropic's clients move to the latest message in each
+        // turn.
         let blocks = messages
             .iter_mut()
             .filter_map(|message| message.get_mut("content")?.as_array_mut())

@@ -11,13 +11,13 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of one node's scores, and of its suspects. A new one replaces the oldest.
+/// Maximum number of scores per node, and of suspect servers. A new one replaces the oldest.
 const ROWS_MAX: usize = 512;
 /// Maximum size of the JSON with one operator's shared scores.
 pub(super) const SHARED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Book {
+pub(super) struct ScoreBook {
     /// The results of this node's checks, the oldest first.
     pub(super) own: Vec<ScoreRow>,
     /// The sets whose own scores the members may fetch.
@@ -30,7 +30,7 @@ pub(super) struct Book {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Received {
     pub(super) operator: NodeId,
-    /// The hash of the JSON that it has sent.
+    /// The hash of the JSON that the operator sent.
     hash: Hash,
     rows: Vec<ScoreRow>,
 }
@@ -53,7 +53,7 @@ struct Suspect {
     fault: Fault,
 }
 
-impl Book {
+impl ScoreBook {
     pub(super) fn record(&mut self, request: ScoreRequest, now: TimeMs) -> ScoreRow {
         let ScoreRequest { score, is_baseline } = request;
         let is_outdated =
@@ -69,7 +69,8 @@ impl Book {
                 row.score.set == score.set && row.score.has_same_server(&score)
             })
             .last();
-        // The baseline does not follow a score downwards, so many small losses add up to an alert.
+        // Keep the old baseline unless the score is significantly better, or the owner resets it.
+        // Many small losses then add up to an alert.
         let is_kept = |row: &ScoreRow| {
             let change = score.marks.change_from(&row.baseline);
             !is_baseline && (change.is_regression() || !change.is_significant())
@@ -114,7 +115,8 @@ impl Book {
             });
         }
 
-        // A wrong server must not pass only because the better one is switched off.
+        // Also compare with offline servers, so that a bad server cannot pass only because a better
+        // one is switched off.
         for row in rows {
             let score = &row.score;
             let is_listed = servers.iter().any(|it| score.host == Some(it.host));

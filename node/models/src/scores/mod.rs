@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use self::book::{Book, Publication, SHARED_BYTES_MAX};
+use self::book::{Publication, SHARED_BYTES_MAX, ScoreBook};
 pub(crate) use self::steering::Candidate;
 use self::steering::Steering;
 
@@ -46,7 +46,7 @@ const ALERT_MS: u64 = 7 * 24 * 3_600_000;
 pub struct Scores(Arc<Shared>);
 
 struct Shared {
-    /// Its lock makes writers take turns, while requests keep reading `view`.
+    /// The file of the scores. Its lock serialises writers, while requests keep reading `view`.
     path: Mutex<PathBuf>,
     view: watch::Sender<Arc<View>>,
     /// Why the last run of each repeated check has failed.
@@ -55,14 +55,14 @@ struct Shared {
 
 /// The stored state, and what requests need from it.
 struct View {
-    book: Book,
+    book: ScoreBook,
     rows: Arc<[ScoreRow]>,
     steering: Steering,
     publication: Publication,
 }
 
 impl View {
-    fn of(book: Book) -> Arc<Self> {
+    fn of(book: ScoreBook) -> Arc<Self> {
         let latest = book.latest();
         Arc::new(Self {
             steering: Steering::of(&latest),
@@ -77,9 +77,9 @@ impl Scores {
     /// Reads the scores in the file at `path`. A damaged file is moved aside, because a check can
     /// be repeated.
     pub fn open(path: PathBuf) -> Self {
-        let book: Book = private_file::load_or_move_aside(&path).unwrap_or_else(|error| {
+        let book: ScoreBook = private_file::load_or_move_aside(&path).unwrap_or_else(|error| {
             tracing::warn!(%error, "the scores of the models are lost; run `mesh30k model check` again");
-            Book::default()
+            ScoreBook::default()
         });
         Self(Arc::new(Shared {
             path: Mutex::new(path),
@@ -205,7 +205,7 @@ impl Scores {
     }
 
     /// Applies a change, which takes effect once it is on disk.
-    fn change<T>(&self, change: impl FnOnce(&mut Book) -> T) -> Result<T, Failure> {
+    fn change<T>(&self, change: impl FnOnce(&mut ScoreBook) -> T) -> Result<T, Failure> {
         let path = self.0.path.lock();
         let mut book = self.view().book.clone();
         let result = change(&mut book);

@@ -128,8 +128,9 @@ impl Scheduler {
         self.ended.insert(set, now());
     }
 
-    /// Before the first run, this is the time of the set's latest score. So neither a restart nor
-    /// a later check by hand moves the schedule.
+    /// Returns when the set's last scheduled run ended. Before the first run, it remembers the time
+    /// of the set's latest score, so that neither a restart nor a later manual check shifts the
+    /// schedule.
     fn last_ended(&mut self, set: AgentName) -> TimeMs {
         let view = self.scores.view();
         let latest = view.book.own.iter().rfind(|row| row.score.set == set);
@@ -143,7 +144,8 @@ impl Scheduler {
         command
             .args(["model", "check", set.as_str()])
             .args(&schedule.options)
-            // There, no file can have the set's name and be taken for the questions.
+            // The command tries its argument as a file of questions first. In this folder, the
+            // set's name is a directory, so it cannot be mistaken for one.
             .current_dir(&self.folder)
             .stdin(Stdio::null())
             .kill_on_drop(true);

@@ -45,7 +45,7 @@ impl Steering {
             }
         }
 
-        // Of two servers that each win on one set, neither is the worse.
+        // If two servers each win on a different set, neither counts as worse.
         let one_sided = defeats
             .iter()
             .filter(|(loser, winner)| !defeats.contains(&(*winner, *loser)));
@@ -54,7 +54,7 @@ impl Steering {
         }
     }
 
-    /// Removes the servers to avoid. A model that has an available server keeps one.
+    /// Removes the servers to avoid. It never removes a model's last available server.
     pub(super) fn apply<T>(&self, servers: &mut Vec<T>, describe: impl Fn(&T) -> Candidate) {
         if self.defeats.is_empty() {
             return;
@@ -65,7 +65,8 @@ impl Steering {
             .iter()
             .partition(|candidate| self.is_beaten(candidate, &candidates));
 
-        // On three sets, three servers can beat each other in a circle.
+        // Defeats on different sets can form a cycle, so avoid a server only if an unbeaten one is
+        // available.
         let mut avoided = BTreeSet::new();
         for loser in beaten {
             if unbeaten

@@ -72,7 +72,7 @@ fn steered(scores: &Scores, candidates: &[Candidate]) -> Vec<u64> {
 }
 
 /// Records a check of the model `m` on the hosts 0, 1 and so on, and returns its verdicts.
-fn check(book: &mut Book, marks: Vec<Marks>) -> Vec<Verdict> {
+fn check(book: &mut ScoreBook, marks: Vec<Marks>) -> Vec<Verdict> {
     let mut servers = Vec::new();
     for (host, marks) in (0..).zip(marks) {
         let score = Score {
@@ -107,7 +107,7 @@ fn random_marks(seed: &str, questions: usize) -> Marks {
 
 #[test]
 fn alert_follows_small_losses_and_stays_until_it_is_accepted() {
-    let mut book = Book::default();
+    let mut book = ScoreBook::default();
     let checks = [
         (50, false),
         (90, false),
@@ -243,7 +243,7 @@ async fn member_acts_on_shared_sets_until_they_are_withdrawn() {
 
 #[test]
 fn shared_scores_are_bounded_in_bytes() {
-    let mut book = Book::default();
+    let mut book = ScoreBook::default();
     book.shared_sets.insert("lab".parse().unwrap());
     for host in 0..20 {
         let score = Score {
@@ -266,7 +266,7 @@ fn shared_scores_are_bounded_in_bytes() {
 #[test]
 fn equal_servers_are_not_quarantined_in_200_checks_but_a_wrong_one_is() {
     for questions in [30, 100] {
-        let mut book = Book::default();
+        let mut book = ScoreBook::default();
         let marks = |round: u32, host: u32| random_marks(&format!("{round} {host}"), questions);
         for round in 0..200 {
             let verdicts = check(&mut book, vec![marks(round, 0), marks(round, 1)]);

@@ -24,10 +24,10 @@ use crate::upstream::Address;
 const SPARE_TOKENS: u32 = 32;
 /// Time limit for counting a prompt. After it, the request counts as a whole context.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a request that started without being counted keeps a whole context. A short one has
-/// ended by then.
+/// Delay before the prompt of an already admitted request is counted. Until then the request
+/// reserves a whole context. A short request ends first, and is never counted.
 const COUNT_DELAY: Duration = Duration::from_millis(50);
-/// llama.cpp obeys this limit at every endpoint, and before the endpoint's own.
+/// llama.cpp's own token limit. It applies at every endpoint, and overrides the endpoint's field.
 const OWN_LIMIT_FIELD: &str = "n_predict";
 /// The fields that ask for several answers, each of which takes a slot.
 const CHOICES_FIELDS: [&str; 2] = ["n", "n_cmpl"];
@@ -43,7 +43,7 @@ pub(super) struct TokenCache {
 /// A request's tokens in the cache, which are free again when it is dropped.
 pub(super) type HeldTokens = Arc<Mutex<OwnedSemaphorePermit>>;
 
-/// How much of the cache a request can fill, as far as the request alone shows.
+/// How much of the KV cache a request can fill, judged without asking the server.
 #[derive(Debug, PartialEq, Eq)]
 enum Demand {
     Nothing,
@@ -121,8 +121,8 @@ impl TokenCache {
             .ok()
     }
 
-    /// Reserves a whole context if one is free, so that counting does not delay the first token.
-    /// What the request cannot use is returned soon afterwards.
+    /// Reserves a whole context if one is free, so that counting the prompt does not delay the
+    /// first token. A background task soon releases the part that the request cannot use.
     fn admit_before_counting(
         self: &Arc<Self>,
         offer: &Arc<Offer>,
@@ -144,10 +144,9 @@ impl TokenCache {
                 return;
             }
             let surplus_tokens = context_tokens - cache.count(&offer, answer_tokens).await;
-            drop(
-                weak.upgrade()
-                    .and_then(|permit| permit.lock().split(surplus_tokens as usize)),
-            );
+            if let Some(permit) = weak.upgrade() {
+                drop(permit.lock().split(surplus_tokens as usize));
+            }
         });
         Some(held)
     }
@@ -167,8 +166,8 @@ impl TokenCache {
             .min(context_tokens)
     }
 
-    /// Asks the server, which knows the model's template and tokeniser. Returns `None` if it cannot
-    /// count this request.
+    /// Counts the prompt's tokens by asking the server, which knows the model's template and
+    /// tokeniser. Returns `None` if the request cannot be counted.
     fn count_prompt(&self, endpoint: Endpoint, body: &[u8], request: &Value) -> Option<u32> {
         let query = |path: &str, body: &[u8]| self.server.query(&self.http, path, body);
         let tokenise = |prompt: &Value| {
@@ -179,7 +178,7 @@ impl TokenCache {
         };
 
         let tokens = match endpoint {
-            // The server gets nothing that the node would refuse to pass on.
+            // Do not send the server a request that the node would reject.
             _ if check_request(endpoint, body).is_err() => None,
             _ if RequestNeeds::of(endpoint, body, 0).has_media() => None,
             Endpoint::Chat => tokenise(&query("/apply-template", body)?["prompt"]),
@@ -195,7 +194,7 @@ impl TokenCache {
     }
 }
 
-/// A task's input is a question or a chat request.
+/// Returns an offer's endpoint. A task has none, and counts as a chat request.
 fn endpoint_of(offer: &Offer) -> Endpoint {
     offer.endpoint.unwrap_or(Endpoint::Chat)
 }
@@ -219,7 +218,8 @@ fn demand(endpoint: Endpoint, request: &Value) -> Demand {
         return Demand::WholeCache;
     }
 
-    // Whichever limit the server obeys, the largest covers it. A negative one stands for no limit.
+    // The server may obey any of these limits, so take the largest. A negative value means no
+    // limit.
     let limits = info
         .limit_fields
         .iter()

@@ -1,4 +1,4 @@
-//! Which of `llama-server`'s options an owner may give, and for how many models at once.
+//! Validates the extra `llama-server` options that an owner gives for one model or for all.
 
 /// The options that the node sets, each group with the owner's way to get the same effect.
 const RESERVED: [(&[&str], &str); 4] = [
@@ -29,7 +29,7 @@ const RESERVED: [(&[&str], &str); 4] = [
 ];
 /// The options that select the kind of a model. The node sets them by each model's own kind.
 const KIND_OPTIONS: [&str; 4] = ["--embedding", "--embeddings", "--rerank", "--reranking"];
-/// The starts of the options that describe the machine, and mean the same for every model.
+/// Prefixes of the options that describe the machine, and so are valid for every model.
 const MACHINE_OPTIONS: [&str; 17] = [
     "--threads",
     "--cpu-",

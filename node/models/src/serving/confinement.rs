@@ -13,12 +13,13 @@ use mesh30k_types::failure::Failure;
 
 use super::llama::Llama;
 
-/// The starts of the names of the node's variables that the programs inherit. Others may hold
+/// Name prefixes of the environment variables that the programs inherit. Other variables may hold
 /// secrets.
 const INHERITED: [&str; 10] = [
     "HOME", "LANG", "LLAMA_", "GGML_", "OMP_", "CUDA_", "HIP_", "HSA_", "ROC", "VK_",
 ];
-/// The names of prefixes that also hold the configuration and the data of other programs.
+/// Installation prefixes that also hold other programs' configuration and data, and so are not
+/// granted as a whole.
 const SHARED_PREFIXES: [&str; 4] = ["usr", "local", ".local", ".cargo"];
 /// A larger program is not read as a wrapper script.
 const SCRIPT_BYTES_MAX: u64 = 64 << 10;

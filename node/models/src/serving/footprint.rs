@@ -23,12 +23,15 @@ const SIZING_OPTIONS: [&str; 6] = [
     "-ub",
     "--ubatch-size",
 ];
-/// The context sizes to try. A model's own size can take many times the memory of its weights.
+/// The context sizes to try. A model's full training context can take many times the memory of its
+/// weights.
 const CHAT_TOKENS: &[u32] = &[32_768, 16_384, 8_192, 4_096];
 const ENCODER_TOKENS: &[u32] = &[8_192, 2_048, 512];
-/// A decoder that embeds or ranks needs memory for a score of every word at every token of a batch.
+/// Smaller sizes for a decoder that embeds or ranks. It needs memory for the logits of the whole
+/// vocabulary at every token of a batch.
 const DECODER_TOKENS: &[u32] = &[2_048, 512];
-/// The largest context size, and the memory beyond the weights, if there is no estimate.
+/// Fallbacks if the estimator is unavailable: the largest context size, and the memory beyond the
+/// weights.
 const GUESSED_CONTEXT_TOKENS: u32 = 8_192;
 const GUESSED_EXTRA_BYTES: u64 = 512 << 20;
 /// The resolution of the estimator.
@@ -55,7 +58,7 @@ pub(super) struct Footprint {
 /// The answer of the estimator.
 #[derive(Clone, Copy, Debug)]
 struct Estimate {
-    /// With the projector.
+    /// Includes the vision projector.
     weights_bytes: u64,
     cache_bytes: u64,
     compute_bytes: u64,
@@ -87,8 +90,8 @@ impl Estimate {
 }
 
 impl Sizer<'_> {
-    /// Returns the largest footprint within the first of `limits_bytes` that has one, or else the
-    /// smallest.
+    /// Returns the largest footprint that fits in the first of `limits_bytes` in which any fits. If
+    /// none fits, returns the smallest.
     pub(super) fn footprint(&self, limits_bytes: &[u64]) -> Footprint {
         let layouts = layouts(&self.files.header, self.options, self.slots);
         let may_grow = self.options.cache_tokens.is_none();
@@ -158,7 +161,7 @@ impl Sizer<'_> {
             ..
         } = self;
 
-        // If it cannot be confined, the start of the server says why.
+        // Ignore a confinement error here. Starting the server reports it.
         let mut command = llama
             .command(
                 &llama.program.with_file_name(ESTIMATOR),
@@ -273,7 +276,11 @@ fn choose(
             }
 
             // This layout fits. Spare memory may still buy a cache for more contexts.
-            let larger = with_more_contexts(layout, needed, limit_bytes).filter(|_| may_grow);
+            let larger = if may_grow {
+                with_more_contexts(layout, needed, limit_bytes)
+            } else {
+                None
+            };
             let larger = larger.and_then(|layout| Some(footprint(layout, estimate(layout)?)));
             return larger
                 .filter(|larger| larger.memory_bytes <= limit_bytes)
@@ -283,9 +290,8 @@ fn choose(
     smallest
 }
 
-/// A request without a limit on its answer needs a whole context. So that several can run at once,
-/// the cache of a chat model gets more contexts, as long as those take no more memory than its
-/// weights.
+/// Enlarges a chat model's cache to hold several contexts, because each request without a token
+/// limit reserves a whole one. The extra contexts may take at most as much memory as the weights.
 fn with_more_contexts(layout: Layout, needed: Estimate, limit_bytes: u64) -> Option<Layout> {
     let spare_bytes = needed.weights_bytes.min(limit_bytes - needed.total_bytes());
     let more = u32::try_from(spare_bytes / needed.cache_bytes.max(MIB)).unwrap_or(u32::MAX);

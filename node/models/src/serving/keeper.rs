@@ -1,5 +1,5 @@
-//! The supervisor of one model's server: loads the model for a request, and stops the server when
-//! it should go.
+//! The supervisor of one model's server: loads the model on demand, and stops the server when it is
+//! idle, evicted or broken.
 
 use std::fmt;
 use std::process::ExitStatus;
@@ -23,11 +23,11 @@ use super::model::{ServedModel, Server, Spec};
 use super::process::Process;
 use super::residency::Usage;
 use super::room::Room;
-use super::split::{Lenders, Split, Standing};
+use super::split::{Lenders, LoanStatus, Split};
 use crate::files::{LocalFiles, store};
 use crate::upstream::{self, Address, Found};
 
-/// Interval between two looks at a loaded model's process and reservation.
+/// Interval between checks of a loaded model's process and memory reservation.
 const TICK: Duration = Duration::from_millis(100);
 /// Interval between two health checks of a loading server, and of a loaded one.
 const LOADING_CHECK: Duration = Duration::from_millis(25);
@@ -40,8 +40,8 @@ const SLOT_RELEASE_MS: u64 = 2_000;
 /// After a failed load, requests prefer other members for this long. Only a request starts the next
 /// load.
 const FAILING: Duration = Duration::from_secs(300);
-/// A server hangs if it takes longer to load than this time, plus the time to read its files at
-/// this rate. A shorter `--timeout` replaces this time.
+/// The load timeout is this time, plus the time to read the files at the rate below. A shorter
+/// `--timeout` replaces this time.
 const LOAD_START_MS: u64 = 120_000;
 const LOAD_BYTES_PER_MS_MIN: u64 = 20_000;
 /// The rate for a split model, which crosses the network.
@@ -53,7 +53,7 @@ struct Keeper {
     model: Arc<ServedModel>,
     spec: Arc<Spec>,
     room: Room,
-    /// Known once the files have been read. It holds for `room`.
+    /// Set once the files have been read. It is valid only for the current `room`.
     footprint: Option<Footprint>,
 }
 
@@ -138,7 +138,7 @@ impl Keeper {
                 return;
             }
 
-            let Ok(turn) = model.turn.try_lock() else {
+            let Ok(exclusive_use) = model.exclusive_use.try_lock() else {
                 let reason =
                     Failure::busy("the host holds a part of this model for another member");
                 model.change(|state| state.residency.on_no_room(reason, monotonic()));
@@ -155,7 +155,7 @@ impl Keeper {
                 Ok(None) => {}
                 Err(failure) => {
                     self.on_failed(&failure);
-                    drop(turn);
+                    drop(exclusive_use);
                     if timeout(FAILING, wanted()).await.is_ok() {
                         continue;
                     }
@@ -186,13 +186,15 @@ impl Keeper {
             return;
         }
 
-        // Nothing reserves memory for the estimator, so the models take turns.
+        // Size one model at a time, because no memory is reserved for the estimator.
         let shared = Arc::clone(&self.shared);
-        let _turn = shared.sizing.lock().await;
-        // The context depends on the memory that the files need. A load reports any problem with
-        // them.
-        if store::is_stored(&shared.services, listing, *trust).await {
-            drop(self.read_files().await);
+        let _guard = shared.sizing.lock().await;
+        // The context size depends on the memory that the files need. An error is only logged here,
+        // because a load reports it.
+        if store::is_stored(&shared.services, listing, *trust).await
+            && let Err(failure) = self.read_files().await
+        {
+            tracing::debug!(model = self.model.name, %failure, "cannot size a model before its first load");
         }
     }
 
@@ -321,7 +323,7 @@ impl Keeper {
         // The loss of a part explains a failed load, so it is reported first.
         if let Some(split) = split
             .as_ref()
-            .filter(|split| split.standing() == Standing::Lost)
+            .filter(|split| split.loan_status() == LoanStatus::Lost)
         {
             let lenders = &split.lenders;
             return Err(Failure::busy(format!(
@@ -350,17 +352,17 @@ impl Keeper {
             Ok(()) => Ok(None),
             Err(too_large) if !self.shared.has_members() => Err(too_large),
             Err(_) => {
-                let found =
+                let lenders =
                     Lenders::find(&self.shared, &self.spec, self.room.host_bytes, needed_bytes)
                         .await;
-                found
+                lenders
                     .map(Some)
                     .map_err(|failure| self.with_shortage(failure, needed_bytes))
             }
         }
     }
 
-    /// Adds to the reason why a model cannot be split that it does not fit here either.
+    /// Extends a failure to split the model with the reason why it does not fit on this node alone.
     fn with_shortage(&self, failure: Failure, needed_bytes: u64) -> Failure {
         match self.room.check(needed_bytes) {
             Ok(()) => failure,
@@ -399,7 +401,7 @@ impl Keeper {
                     let Some(split) = split else {
                         return std::future::pending().await;
                     };
-                    while split.standing() == Standing::Held {
+                    while split.loan_status() == LoanStatus::Held {
                         sleep(TICK).await;
                     }
                 };
@@ -412,7 +414,8 @@ impl Keeper {
         };
 
         self.set_state(ModelState::Loading);
-        // Only a model that can never fit is at fault. A drain ends.
+        // Only `Declined` means that the model can never fit. Other refusals, such as a drain, are
+        // temporary.
         reserved.map(Some).map_err(|failure| match failure.code {
             FailureCode::Declined => failure,
             _ => Failure::busy(failure.to_string()),
@@ -444,8 +447,8 @@ impl Keeper {
                 .footprint
                 .is_some_and(|it| self.room.fits_on_one_card(it.memory_bytes))
         {
-            // The share has room for all layers. llama.cpp would move some to the host to keep
-            // 1 GiB of the card free.
+            // The reserved share has room for all layers. By default, llama.cpp would move some to
+            // host memory to keep 1 GiB of the card free.
             variables.insert("LLAMA_ARG_N_GPU_LAYERS".to_owned(), "999".to_owned());
         }
 
@@ -533,7 +536,7 @@ impl Keeper {
         let metrics = &self.shared.services.metrics.models;
         let server = self.publish(&found, layout, load_ms, split.as_ref());
         metrics.starts.inc();
-        self.shared.count_loaded();
+        self.shared.update_loaded_gauge();
 
         let end = tokio::select! {
             biased;
@@ -566,7 +569,7 @@ impl Keeper {
             state.is_awaited = false;
             state.residency.on_stopped();
         });
-        self.shared.count_loaded();
+        self.shared.update_loaded_gauge();
     }
 
     /// Gives the server to the waiting requests, and returns it.
@@ -633,8 +636,8 @@ impl Keeper {
         }
     }
 
-    /// Drains the server when it should go, and returns once it has drained. Fails if a lender has
-    /// left.
+    /// Starts draining the server once there is a reason to unload it, and returns when it has
+    /// drained. Fails if a lender has left.
     async fn watch_demand(
         &self,
         reservation: &ModelReservation,
@@ -645,14 +648,16 @@ impl Keeper {
             .await
             .is_err()
         {
-            let standing = split.map_or(Standing::Held, Split::standing);
-            if let Some(split) = split.filter(|_| standing == Standing::Lost) {
+            let loan_status = split.map_or(LoanStatus::Held, Split::loan_status);
+            if let Some(split) = split
+                && loan_status == LoanStatus::Lost
+            {
                 return Err(Crash::LostPart {
                     lenders: split.lenders.clone(),
                 });
             }
 
-            let pressure = if standing == Standing::Recalled {
+            let pressure = if loan_status == LoanStatus::Recalled {
                 Pressure::Recalled
             } else {
                 reservation.pressure()
@@ -691,7 +696,8 @@ impl Keeper {
         }
     }
 
-    /// Fails the waiting requests. A failure that is `Busy` says nothing about the model.
+    /// Fails the waiting requests after a failed load. `Busy` means only a lack of memory, so it
+    /// does not mark the model as failing.
     fn on_failed(&self, failure: &Failure) {
         let reason = failure.clone().context("cannot load the model");
         self.model.log.note(&reason.to_string());

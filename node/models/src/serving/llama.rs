@@ -32,8 +32,8 @@ const EMBEDDINGS_VARIABLE: &str = "LLAMA_ARG_EMBEDDINGS";
 const RERANKING_VARIABLE: &str = "LLAMA_ARG_RERANKING";
 const POOLING_VARIABLE: &str = "LLAMA_ARG_POOLING";
 
-/// An installation of llama.cpp. It is saved, because the node may run in another environment than
-/// the user's shell.
+/// An installation of llama.cpp. It is saved to disk, because the node may run in a different
+/// environment from the user's shell.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Llama {
@@ -180,7 +180,8 @@ impl Llama {
             confine(&mut command, self, data_dir, grants)?;
         }
 
-        // Unlike options, variables do not stop a program or a version that does not know them.
+        // Use variables instead of options, because a program or version that does not know them
+        // ignores them.
         command
             .env_remove(EMBEDDINGS_VARIABLE)
             .env_remove(RERANKING_VARIABLE)
@@ -239,9 +240,12 @@ impl Llama {
         let mut command = Command::new(self.rpc_server()?);
         let mut listener = Some(OwnedFd::from(listener));
         let sockets: SocketSource = Box::new(move |call| {
-            listener
-                .take_if(|_| call == SocketCall::Bind)
-                .ok_or_else(|| io::ErrorKind::PermissionDenied.into())
+            let socket = if call == SocketCall::Bind {
+                listener.take()
+            } else {
+                None
+            };
+            socket.ok_or_else(|| io::ErrorKind::PermissionDenied.into())
         });
 
         let grants = Grants {
@@ -300,8 +304,8 @@ impl Llama {
 
         let (address, sockets) = server_sockets(remote.clone())?;
         let mut command = self.command(&self.program, data_dir, files, layout, Some(sockets))?;
-        // A request may fill a shared cache up to the context of the model's training, so that
-        // limit is replaced.
+        // With a shared cache, one request could grow to the model's training context. Override
+        // that value to enforce the smaller context.
         if layout.kind == ModelKind::Chat && layout.limits_context(files.header.context_tokens) {
             let field = format!(
                 "{}.context_length=int:{}",
@@ -326,8 +330,8 @@ impl Llama {
         command
             .args(["--port", &address.port().to_string()])
             .env("LLAMA_API_KEY", &key);
-        // By default, the server keeps up to 8 GiB of earlier prompts beside those in its slots.
-        // Nothing reserves that.
+        // By default, the server caches up to 8 GiB of earlier prompts outside its slots. No memory
+        // is reserved for that, so turn it off.
         command.env("LLAMA_ARG_CACHE_RAM", "0").envs(variables);
 
         let process = Process::spawn(command, log).map_err(|error| {
@@ -341,8 +345,9 @@ impl Llama {
     }
 }
 
-/// Returns a server's address and its sockets. The port stays taken until the server binds it or
-/// the source is dropped, because other users can read it in the server's arguments.
+/// Binds a port for a server, and returns its address and socket source. The port stays bound until
+/// the server takes it over. Otherwise another user, who can read it in the server's arguments,
+/// could bind it first.
 fn server_sockets(remote: Option<RemoteLayers>) -> io::Result<(SocketAddr, SocketSource)> {
     // Its connections inherit `TCP_NODELAY`, which only a `TcpStream` can set.
     let socket = TcpStream::from(OwnedFd::from(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?));
@@ -362,8 +367,7 @@ fn server_sockets(remote: Option<RemoteLayers>) -> io::Result<(SocketAddr, Socke
     Ok((address, sockets))
 }
 
-/// Returns the one of a server's last `lines` that best explains why it ended while it loaded
-/// `file`.
+/// Picks the log line that best explains why a server exited while loading `file`.
 pub(super) fn cause_in(lines: &[String], file: &Path) -> String {
     let specific = lines
         .iter()
@@ -374,7 +378,7 @@ pub(super) fn cause_in(lines: &[String], file: &Path) -> String {
             .map(String::as_str)
             .rfind(|line| !line.is_empty())
     };
-    // The caller of the model reads this, and has no use for a path on this machine.
+    // The remote caller sees this message, so hide the local path.
     specific
         .or_else(last)
         .unwrap_or("it wrote no log")

@@ -9,8 +9,8 @@ use mesh30k_ledger::types::TimeMs;
 use mesh30k_tasks::now;
 use parking_lot::Mutex;
 
-/// Maximum numbers of lines. llama.cpp writes a dozen for each request, which must not push out the
-/// news of a crash.
+/// Maximum numbers of the node's own lines and of server output. They are separate, because
+/// llama.cpp writes a dozen lines per request, which must not push out a crash report.
 const EVENTS_MAX: usize = 300;
 const OUTPUT_MAX: usize = 500;
 /// The last lines of a server that has failed are kept like events.
@@ -20,7 +20,7 @@ const LAST_LINES: usize = 24;
 #[derive(Clone, Default)]
 pub(super) struct ModelLog(Arc<Mutex<Lines>>);
 
-/// Each line has its number, which gives the order of both kinds.
+/// Each line has a sequence number, by which events and output are merged.
 #[derive(Default)]
 struct Lines {
     count: u64,

@@ -70,14 +70,14 @@ use crate::calls::Models;
 use crate::files::ModelListing;
 use crate::files::store::{self, KeepPrevious, Trust};
 
-/// The shortest and the longest time between two looks for added, replaced and removed models.
+/// Minimum and maximum interval between scans for added, replaced and removed models.
 const SCAN_PAUSE_MIN: Duration = Duration::from_millis(250);
 const SCAN_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// How often and how long a model that is no longer served checks whether its last answers have
-/// been collected.
+/// Before a removed model detaches, it polls at this interval, for at most [`COLLECT_WAIT`], until
+/// the host has collected its last answers.
 const COLLECT_CHECK: Duration = Duration::from_millis(250);
 const COLLECT_WAIT: Duration = Duration::from_secs(5);
-/// The worker renews its leases far more often.
+/// Lease duration of a model's agent. The worker renews its leases far more often.
 const LEASE_MS: u64 = 15_000;
 /// `model unload` waits this long for the running requests.
 const UNLOAD_WAIT: Duration = Duration::from_secs(10);
@@ -105,7 +105,7 @@ struct Shared {
     reconciling: tokio::sync::Mutex<()>,
     /// Held while a model is sized before its first request.
     sizing: tokio::sync::Mutex<()>,
-    /// Whether llama.cpp can use a GPU. It is asked once for each `model serve`.
+    /// Whether llama.cpp can use a GPU. Cached until the next `model serve`.
     can_use_gpus: tokio::sync::Mutex<Option<bool>>,
 }
 
@@ -156,7 +156,7 @@ impl Serving {
     /// Fails without any change if the settings cannot be read.
     pub async fn reload(&self) -> Result<Vec<ServedModelRow>, Failure> {
         let shared = Arc::clone(&self.0);
-        // A client that leaves must not interrupt an attachment.
+        // Run in a separate task, so that a client that disconnects cannot interrupt an attachment.
         let reloaded = spawn("model-reload", async move {
             let data_dir = shared.data_dir.clone();
             let settings = blocking(move || Settings::read(&data_dir)).await;
@@ -281,7 +281,8 @@ impl Shared {
         let mut finals = self.services.ledger.reader().finals();
         loop {
             let scanned = async {
-                // A call waits for a new model only if the catalog has seen a block without it.
+                // Refresh the catalog on every block. It recognises a model as newly added, so that
+                // calls wait for it, only if it has seen an earlier block without it.
                 let catalog = self.calls.catalog();
                 catalog.current()?;
                 self.reconcile().await?;
@@ -298,7 +299,7 @@ impl Shared {
 
     /// Updates the attached models, and attaches those that have no agent.
     async fn reconcile(self: &Arc<Self>) -> Result<Vec<ServedModelRow>, Failure> {
-        let _turn = self.reconciling.lock().await;
+        let _guard = self.reconciling.lock().await;
         for model in self.models() {
             self.refresh(&model);
         }
@@ -466,7 +467,7 @@ impl Shared {
             timeout(SCAN_PAUSE_MAX, has_left).await.map_err(busy)?;
         }
 
-        // New listings never take the place of an attached model.
+        // At the limit, a new listing never displaces an attached model.
         if self
             .models()
             .iter()
@@ -591,18 +592,18 @@ impl Shared {
             Some(gpus) => gpus,
             None if limits.gpu_bytes.is_empty() => 0,
             None => {
-                let mut known = self.can_use_gpus.lock().await;
-                if known.is_none() {
+                let mut cached = self.can_use_gpus.lock().await;
+                if cached.is_none() {
                     let spec = Arc::clone(spec);
-                    *known = Some(blocking(move || can_use_gpus(&spec.llama)).await);
+                    *cached = Some(blocking(move || can_use_gpus(&spec.llama)).await);
                 }
-                u32::from(*known == Some(true))
+                u32::from(*cached == Some(true))
             }
         };
         Room::new(&limits, gpus)
     }
 
-    /// Returns whether `model` is the next of those whose memory is awaited.
+    /// Returns whether `model` is the next to be evicted among those whose memory is awaited.
     fn must_give_way(&self, model: &ServedModel, now: TimeMs) -> bool {
         let awaited = self.models().into_iter().filter_map(|it| {
             let usage = it.read(|state| state.residency.usage(now).filter(|_| state.is_awaited))?;
@@ -611,7 +612,7 @@ impl Shared {
         next_to_give_way(awaited, now) == Some(model.agent)
     }
 
-    fn count_loaded(&self) {
+    fn update_loaded_gauge(&self) {
         let is_loaded = |model: &&Arc<ServedModel>| {
             model.read(|state| state.residency.usage(monotonic()).is_some())
         };

@@ -25,7 +25,7 @@ use crate::upstream;
 pub(super) struct Spec {
     pub(super) listing: ModelListing,
     pub(super) trust: Trust,
-    /// With the model's own arguments.
+    /// Includes the model's own arguments.
     pub(super) llama: Llama,
     pub(super) options: ModelOptions,
     pub(super) slots: u16,
@@ -51,8 +51,8 @@ pub(super) struct ServedModel {
     /// The agent's token.
     pub(super) token: String,
     pub(super) log: ModelLog,
-    /// The agent either runs its model or lends memory for it.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    /// Held while the agent runs its model or lends memory for it. It never does both at once.
+    pub(super) exclusive_use: tokio::sync::Mutex<()>,
     attached: Attached,
     state: watch::Sender<State>,
 }
@@ -118,14 +118,14 @@ impl ServedModel {
             report,
             is_awaited: false,
         };
-        let turn = tokio::sync::Mutex::default();
+        let exclusive_use = tokio::sync::Mutex::default();
         Self {
             name,
             agent_name,
             agent,
             token,
             log,
-            turn,
+            exclusive_use,
             attached,
             state: watch::Sender::new(state),
         }
@@ -144,7 +144,7 @@ impl ServedModel {
         self.state.send_modify(change);
     }
 
-    /// Waits until `holds` is true. It is checked after each change.
+    /// Waits until the predicate `holds` is true. It is evaluated after each change of the state.
     pub(super) async fn until(&self, holds: impl FnMut(&State) -> bool) {
         // This value owns the sender, so the channel is open.
         drop(self.state.subscribe().wait_for(holds).await);
@@ -210,7 +210,8 @@ impl ServedModel {
                 } else {
                     state.residency.start(monotonic()).map(Some)
                 };
-                // A backoff may have ended since the keeper last looked.
+                // On the first pass, wake the keeper, because a backoff may have expired since it
+                // last checked.
                 outcome.is_none() && std::mem::take(&mut is_first)
             });
             if let Some(outcome) = outcome {

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use super::log::ModelLog;
 
 const LOG_LINE_BYTES_MAX: u64 = 1_024;
-/// The limits of a program that only answers a question.
+/// Time and output limits for a short helper run, such as the estimator.
 const QUERY_TIMEOUT_MS: u64 = 30_000;
 const QUERY_BYTES_MAX: u64 = 4_096;
 /// The wait for the rest of a dead server's output. An unconfined server may have left a process
@@ -45,8 +45,8 @@ impl Process {
         let (copying, output) = sync_channel(0);
         let (parent, released) = sync_channel(0);
 
-        // The kernel kills the server when the thread that started it ends. So that must not be a
-        // thread of a pool, and must outlast a server that closes its output.
+        // The kernel kills the server when the thread that spawned it ends. So a dedicated thread
+        // spawns it, and stays alive even if the server closes its output.
         critical_thread("model-server", move |_| {
             let child = command.spawn();
             // The output ends only when no process has the pipe open.
@@ -84,12 +84,12 @@ impl Process {
         let _ = self.output.get_mut().recv_timeout(LAST_OUTPUT);
     }
 
-    /// Returns the process to wait for.
+    /// Kills the server, and returns the child for the caller to reap.
     fn kill(&mut self) -> Option<Child> {
         let is_running = self.exit_status().is_none();
         let mut child = self.child.take()?;
-        // The program may be a script that has started the real server. A reaped process no longer
-        // owns its id.
+        // Kill the whole group, because the program may be a wrapper script. Skip that if the
+        // process was reaped, because its id may have been reused.
         if is_running {
             let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         }

@@ -1,4 +1,4 @@
-//! Decides when a model is loaded and unloaded, and which model gives way. All times come from a
+//! Decides when a model is loaded and unloaded, and which model is evicted. All times come from a
 //! monotonic clock.
 //!
 //! ```text
@@ -15,8 +15,8 @@ use mesh30k_types::failure::Failure;
 
 /// After a failed load, requests fail at once for this long.
 const LOAD_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
-/// A busy model keeps its memory for this many times the duration of its load, within the limits
-/// below. Two models that take turns then spend at most a third of their time on loading.
+/// A busy model's time slice is this multiple of its load time, within the limits below. Two models
+/// that alternate then spend at most a third of their time loading.
 const TURN_PER_LOAD: u64 = 2;
 const TURN_MS_MIN: u64 = 500;
 const TURN_MS_MAX: u64 = 60_000;
@@ -27,7 +27,7 @@ const PAUSE_MS: u64 = 100;
 pub(super) struct Residency<S> {
     /// Number of requests that use the server or wait for it.
     users: u32,
-    /// Number of those that have got the server.
+    /// Number of requests that are running on the server.
     running: u32,
     used_at: TimeMs,
     failures: u32,
@@ -49,7 +49,7 @@ enum Phase<S> {
     },
 }
 
-/// How a model uses the memory that it holds. The smallest value gives way first.
+/// How a model uses the memory that it holds. The smallest value is evicted first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Usage {
     /// Its memory is about to be free.
@@ -85,8 +85,8 @@ impl<S: Clone> Residency<S> {
         self.used_at = now;
     }
 
-    /// Returns what a request gets, or `None` while it must wait. One that gets the server must
-    /// call [`Self::finish`].
+    /// Starts a request. Returns the server or the load's failure, or `None` while the request must
+    /// wait. A request that gets the server must call [`Self::finish`].
     pub(super) fn start(&mut self, now: TimeMs) -> Option<Result<S, Failure>> {
         match &self.phase {
             Phase::Loaded { server, .. } => {
@@ -176,8 +176,7 @@ impl<S: Clone> Residency<S> {
         }
     }
 
-    /// The model has another file or other options now, so its server and its failures no longer
-    /// count.
+    /// Drains the server and forgets its failures, after the model's file or options have changed.
     pub(super) fn on_changed(&mut self) {
         self.drain();
         self.forget_failures();
@@ -197,9 +196,9 @@ impl<S: Clone> Residency<S> {
     }
 }
 
-/// Chooses the next of the models whose memory is awaited. They leave one at a time, because one
-/// may be enough: first the idle ones, the least recently used first, and then the busy ones that
-/// have had their turn.
+/// Chooses the next model to evict among those whose memory is awaited. They are evicted one at a
+/// time, because one may be enough. Idle models go first, in LRU order, and then busy ones whose
+/// time slice has ended.
 pub(super) fn next_to_give_way<K: Ord>(
     awaited: impl Iterator<Item = (Usage, K)>,
     now: TimeMs,

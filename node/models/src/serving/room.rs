@@ -26,8 +26,8 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// Returns the room of a model that uses `gpus` cards. One is the largest. Several may be any,
-    /// so the smallest count.
+    /// Returns the room of a model that uses `gpus` cards. A single card is assumed to be the
+    /// largest. Several cards could be any of them, so the smallest are assumed.
     pub(super) fn new(limits: &ModelLimits, gpus: u32) -> Self {
         let all = &limits.gpu_bytes;
         let cards = all
@@ -72,7 +72,7 @@ impl Room {
     pub(super) fn needs(self, needed_bytes: u64) -> ModelNeeds {
         let gpu = match self.gpus {
             0 => GpuNeed::None,
-            // Only a share says which size of card it needs.
+            // Ask for a share if the card's size matters, because `Whole` cannot state a size.
             1 if self.fits_on_one_card(needed_bytes) || self.has_smaller_card => GpuNeed::Share {
                 bytes: needed_bytes.min(self.gpu_bytes) + GPU_PROCESS_BYTES,
             },

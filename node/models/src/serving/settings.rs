@@ -74,8 +74,9 @@ pub struct ModelOptions {
 }
 
 impl ModelOptions {
-    /// Returns the options that apply to `file`. A kind or an adapter for other weights would
-    /// corrupt the answers.
+    /// Returns the options that apply to `file`. The kind and the arguments, such as a LoRA
+    /// adapter, are dropped if they were given for other weights, because they would corrupt the
+    /// answers.
     #[must_use]
     pub fn for_file(self, file: Hash) -> Self {
         if self.file == Some(file) {

@@ -89,8 +89,8 @@ impl Facts {
         }
     }
 
-    /// Reads Ollama's `/api/show`. Its `context_length` is the size in training, which Ollama does
-    /// not use.
+    /// Reads Ollama's `/api/show`. Its `context_length` is ignored, because that is the training
+    /// size, and not the size that Ollama runs with.
     pub(super) fn of_shown(shown: &Value) -> Self {
         let mut settings = shown["parameters"].as_str().unwrap_or_default().lines();
         let list = &shown["capabilities"];

@@ -60,7 +60,7 @@ pub(super) struct Upstream {
 enum Progress {
     /// The server has sent nothing since the request began.
     Asked(TimeMs),
-    /// The requester is reading, which the node limits.
+    /// The sink is waiting for the requester to read. The node has its own limit for that.
     InSink,
     /// The server has sent nothing since the sink last returned.
     Resumed(TimeMs),
@@ -108,9 +108,10 @@ impl Address {
             .limit(ANSWER_BYTES_MAX as u64)
             .read_to_vec()
             .ok()?;
-        parse_untrusted(&bytes)
-            .ok()
-            .filter(|_| answer.status().is_success())
+        if !answer.status().is_success() {
+            return None;
+        }
+        parse_untrusted(&bytes).ok()
     }
 
     /// Returns whether llama.cpp has loaded its model.

@@ -1,4 +1,4 @@
-//! Finds a model on a server, and asks the server about it. No question loads or wakes a model.
+//! Finds a model on a server, and queries its properties. No query loads or wakes a model.
 
 use std::time::Duration;
 
@@ -21,8 +21,9 @@ const DEFAULT_SERVERS: [&str; 3] = [
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of models that an error lists.
 const LISTED_MAX: usize = 20;
-/// llama.cpp does not say whether it runs with `--reranking`. If it does, it answers a request to
-/// rerank that has no query with this status, and otherwise with 501. It logs neither.
+/// llama.cpp does not report whether it runs with `--reranking`, so it is probed with an empty
+/// rerank request. A reranker answers with this status, and any other server with 501. It logs
+/// neither.
 pub(super) const RERANKER_STATUS: u16 = 400;
 
 /// The reason why a model cannot be found on a server, as a sentence for its owner.
@@ -180,17 +181,17 @@ impl Found {
     }
 }
 
-/// Asks for what `entry` does not say. `known` holds the last facts, if the entry has not changed
-/// since.
+/// Queries the server for the facts that `entry` lacks. `cached` holds the previous facts, if the
+/// entry has not changed since.
 fn describe(
     address: &Address,
     id: &str,
     entry: &Value,
-    known: Option<Facts>,
+    cached: Option<Facts>,
 ) -> Result<Facts, LookupError> {
     let listed = Facts::of_entry(entry);
     if is_llama_cpp(entry) {
-        return describe_llama_cpp(address, id, listed, known);
+        return describe_llama_cpp(address, id, listed, cached);
     }
     if listed.context_tokens.is_some() {
         return Ok(listed);
@@ -203,7 +204,7 @@ fn describe(
             .ok()
             .filter(|it| it["details"].is_object())
     };
-    match known.or_else(|| show().as_ref().map(Facts::of_shown)) {
+    match cached.or_else(|| show().as_ref().map(Facts::of_shown)) {
         Some(facts) if facts.state != ModelState::Unknown => {
             Ok(facts.with_running(&ask(address, "/api/ps", None)?, id))
         }
@@ -216,7 +217,7 @@ fn describe_llama_cpp(
     address: &Address,
     id: &str,
     listed: Facts,
-    known: Option<Facts>,
+    cached: Option<Facts>,
 ) -> Result<Facts, LookupError> {
     // llama.cpp lists its models without a key, so a wrong key first shows here.
     let properties = ask(address, "/props", None)?;
@@ -233,10 +234,10 @@ fn describe_llama_cpp(
     }
 
     let facts = listed.with_properties(&properties);
-    // The question would wake a sleeping server.
+    // The rerank probe would wake a sleeping server.
     if facts.state == ModelState::Unloaded {
         return Ok(Facts {
-            kind: known.and_then(|known| known.kind),
+            kind: cached.and_then(|cached| cached.kind),
             ..facts
         });
     }

@@ -346,8 +346,8 @@ impl Model {
         Ok(text.finish())
     }
 
-    /// Shows that the server works. A server that does not state its kind may serve only
-    /// embeddings.
+    /// Runs a trial request, which shows that the server works. If the server does not state its
+    /// kind and chat fails, embeddings are tried too.
     fn trial(&self, offer: &Offer, call: &dyn Call) -> Result<Text, FailRequest> {
         let input = text_of(offer)?;
         let embed = || self.try_endpoint(Endpoint::Embeddings, &json!({ "input": input }), call);

@@ -100,7 +100,8 @@ pub enum Answer {
 #[derive(Debug)]
 pub struct Payment {
     state: State,
-    /// Why the last step has made no progress. The next one backs off, unless the ledger has moved.
+    /// Why the last step made no progress. The next step backs off, unless the ledger shows
+    /// progress.
     setback: Option<Failure>,
     retries: u32,
 }
@@ -132,7 +133,7 @@ impl Payment {
     pub fn step(&mut self, stage: Stage, ledger: &dyn LedgerView) -> Action {
         match (self.next_action(stage, ledger), self.setback.take()) {
             (Ok(action @ Action::Finish(_)), _) | (Ok(action), None) => action,
-            // The escrow has opened in spite of the setback.
+            // The escrow has opened despite the failure, so there is no need to back off.
             (Ok(action @ Action::Commit(_)), _) if matches!(stage, Stage::Signed(_)) => action,
             (Ok(_), Some(cause)) | (Err(cause), _) => {
                 let delay_ms = RETRY.delay_ms(self.retries);
@@ -148,7 +149,7 @@ impl Payment {
             Answer::Final(outcome) => outcome.rejection().cloned(),
             Answer::NotExecuted(_) | Answer::Unresolved(_) => None,
         };
-        let is_void = rejection.is_some() || matches!(answer, Answer::NotExecuted(_));
+        let will_never_execute = rejection.is_some() || matches!(answer, Answer::NotExecuted(_));
         let failure = match (answer, &rejection) {
             (_, Some(rejection)) => {
                 Failure::new(FailureCode::of_rejection(rejection), rejection.to_string())
@@ -160,8 +161,9 @@ impl Payment {
         };
 
         match (&self.state, rejection) {
-            (State::Opening(_), _) if is_void => self.state = State::Failed(failure),
-            // A global freeze also stops the escrow's deadline, so a release can follow the thaw.
+            (State::Opening(_), _) if will_never_execute => self.state = State::Failed(failure),
+            // A global freeze also pauses the escrow's deadline, so the release can be retried when
+            // the freeze ends.
             (State::Releasing(_), Some(rejection)) if !is_global_freeze(&rejection) => {
                 self.state = State::Cancelling(failure);
             }

@@ -26,12 +26,12 @@ pub struct Place<'a> {
     pub step: &'a Step,
     /// Whether and how often the step runs.
     pub control: Node,
-    /// Whether the steps that it waits for succeed, and whether it succeeds itself. Only
-    /// disclosures use these two.
+    /// Whether the step's dependencies succeed (`start`), and whether the step itself succeeds
+    /// (`end`). Only the analysis of disclosures uses these two.
     pub start: Node,
     end: Node,
     pub result: Node,
-    /// The value of `error(step)`. That of a block may quote any step inside it.
+    /// The value of `error(step)`. A block's error may quote any step inside it.
     error: Node,
     pub arguments: BTreeMap<&'a str, Node>,
     /// True if the step or an enclosing block has `when`.
@@ -40,12 +40,12 @@ pub struct Place<'a> {
     pub is_looped: bool,
 }
 
-/// The names in scope. The last node of a name hides the others.
+/// The names in scope, each with a stack of nodes. The last node shadows the others.
 type Names<'a> = BTreeMap<&'a str, Vec<Node>>;
 
 impl<'a> Flow<'a> {
-    /// Builds the graph. What can differ in a run, whatever the simulation finds, is inexact from
-    /// the start.
+    /// Builds the graph. Values that can always differ between the simulation and the run, such as
+    /// arguments, are marked inexact at once.
     pub fn new(program: &'a Program, is_scheduled: bool) -> Self {
         let mut flow = Self {
             steps: Vec::new(),
@@ -123,22 +123,23 @@ impl<'a> Flow<'a> {
             .all(|(name, node)| Some(*name) == except || self.is_exact(*node))
     }
 
-    /// Returns for each node the positions of the first `count_max` of `sources` whose results can
-    /// reach it.
+    /// Returns, for each node, the positions in `sources` of the steps whose results can reach it.
+    /// Each list has at most the first `count_max`.
     pub fn reach(&self, sources: impl Iterator<Item = usize>, count_max: usize) -> Vec<Vec<usize>> {
-        let mut found = vec![Vec::new(); self.edges.len()];
+        let mut reaching = vec![Vec::new(); self.edges.len()];
         for (position, source) in sources.enumerate() {
-            // Everything after a full node is full too, so each edge is followed at most
-            // `count_max` times.
+            // If a node's list is full, so are those of all nodes downstream. Each edge is
+            // therefore followed at most `count_max` times.
             spread(&self.edges, self.steps[source].result, |node| {
-                let is_new = found[node].len() < count_max && found[node].last() != Some(&position);
+                let is_new =
+                    reaching[node].len() < count_max && reaching[node].last() != Some(&position);
                 if is_new {
-                    found[node].push(position);
+                    reaching[node].push(position);
                 }
                 is_new
             });
         }
-        found
+        reaching
     }
 
     fn mark(&mut self, node: Node) {
@@ -148,7 +149,7 @@ impl<'a> Flow<'a> {
         });
     }
 
-    /// The checker bounds the nesting of blocks.
+    /// Adds the steps of a block. The checker bounds the depth of the recursion.
     fn add_block(&mut self, steps: &'a [Step], parent: Option<usize>, names: &mut Names<'a>) {
         let mut ends: Vec<Node> = Vec::new();
         for step in steps {
@@ -309,7 +310,7 @@ impl<'a> Flow<'a> {
                     else {
                         continue;
                     };
-                    // Later steps have higher nodes.
+                    // Nodes are numbered in step order, so the steps are sorted by `result`.
                     if let Ok(index) = self
                         .steps
                         .binary_search_by_key(result, |place| place.result)

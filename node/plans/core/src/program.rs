@@ -32,7 +32,7 @@ pub struct Program {
     pub budget: Uftns,
     /// Sets the priority of all the tasks and model calls of a run.
     pub purpose: Option<Purpose>,
-    /// Each parameter has one of the first steps, in the same order and with the same name.
+    /// The first entries of `steps` correspond to these, in the same order and with the same names.
     pub parameters: Vec<PlanParameter>,
     /// The paths whose content may change between the runs of a schedule.
     pub inputs: BTreeSet<String>,

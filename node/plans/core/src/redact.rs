@@ -7,9 +7,10 @@ use mesh30k_models_core::checks::find_secret;
 
 /// The text that stands in the place of a secret.
 pub const REDACTED: &str = "[redacted]";
-/// A shorter answer would match too much other text.
+/// Minimum length of an answer that is redacted. A shorter one would match too much other text.
 const ANSWER_CHARS_MIN: usize = 4;
-/// A shorter line of a private key could be a command.
+/// Minimum length of a redacted line in a private key. A shorter line could be a command disguised
+/// as a key.
 const KEY_LINE_BYTES_MIN: usize = 20;
 /// The most tokens that one secret spans. A Slack webhook has this many.
 const TOKENS_MAX: usize = 7;
@@ -74,8 +75,8 @@ fn without_keys(text: &str) -> String {
     lines.collect()
 }
 
-/// Hides the password in the text after a `://`, up to the first character that can start a shell
-/// command.
+/// Hides the password in the text that follows a `://`. Redaction stops at the first shell
+/// metacharacter, so that a fake password cannot hide a command.
 fn without_password((position, text): (usize, &str)) -> String {
     if position > 0
         && let Some((credentials, host)) = text.split_once('@')

@@ -177,8 +177,8 @@ impl Timetable {
         self.last.is_some_and(|last| now < last)
     }
 
-    /// Drops the latest tick after the clock has gone back. It may look missed, but a later tick
-    /// has caught up for it.
+    /// Marks the latest tick as handled after the clock has gone back. That tick may look missed,
+    /// but the run of a later tick already caught up for it.
     pub fn rewind(&mut self, now: TimeMs) {
         self.last = None;
         if let Some(tick) = self.schedule.latest(now) {

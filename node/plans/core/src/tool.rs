@@ -192,7 +192,8 @@ fn items(list: &Json) -> &[Json] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Returns the only element that is not null. Every type of a plan includes null.
+/// Returns the only non-null alternative of a union such as `["string", "null"]`. Every type of a
+/// plan already includes null.
 fn only(list: &Json, is_null: impl Fn(&Json) -> bool) -> Option<&Json> {
     let mut others = items(list).iter().take(3).filter(|it| !is_null(it));
     match (others.next(), others.next()) {
@@ -235,7 +236,7 @@ fn type_of(schema: &Json, root: &Json, depth_left: usize) -> Type {
         Some("number") => Type::Number,
         Some("integer") => {
             let beyond = |key: &str, step: i64| schema[key].as_i64()?.checked_add(step);
-            // Zod gives every integer the range that JavaScript can represent.
+            // Zod gives every integer JavaScript's safe range as its bounds. Ignore those.
             let bound = |key: &str| {
                 schema[key]
                     .as_i64()

@@ -62,7 +62,8 @@ pub(crate) fn shortened(text: &str, chars_max: usize) -> String {
     )
 }
 
-/// A secret that is cut in half would no longer be recognised, so the text is redacted first.
+/// Redacts, shortens and quotes a text. Redaction comes first, because a truncated secret would not
+/// be recognised.
 fn quoted(text: &str, answers: &[String], chars_max: usize) -> String {
     format!("{:?}", shortened(&redact(text, answers), chars_max))
 }

@@ -22,24 +22,24 @@ use tokio_util::sync::CancellationToken;
 use super::Arguments as _;
 use crate::services::{Services, blocking};
 
-/// The time between the planned T and the chosen one. It covers signing and delays in a busy node.
+/// Margin added to the earliest feasible T. It covers signing and delays in a busy node.
 const SLACK_US: i64 = 400_000;
 /// How long after its deadline a report may take.
 const REPORT_WAIT: Duration = Duration::from_secs(60);
-/// How long a freeze that has stopped an agent may take to reach the run. After that, it must be an
-/// older one.
+/// If a report has frozen agents, how long to wait for news of a new freeze. Without such news, the
+/// freeze must predate the event.
 const FREEZE_WAIT: Duration = Duration::from_secs(1);
-/// An operator's session for the node's key, in the data directory. Only a node that is no operator
-/// needs one.
+/// The file in the data directory with an operator's session for the node's key. Only a node that
+/// is not an operator needs one.
 const SESSION_FILE: &str = "plans/event.session";
 
 /// The reason why a request has no result.
 pub(crate) enum RequestError {
-    /// No agent has acted on it.
+    /// The request failed, and no agent has acted on it.
     Known(Failure),
-    /// It has failed, but its report does not rule out that some agents have acted.
+    /// The request failed, but its report does not rule out that some agents have acted.
     Partial(Failure),
-    /// Agents may have acted on it.
+    /// The outcome is unknown. Agents may have acted.
     Unknown(String),
 }
 
@@ -228,7 +228,7 @@ async fn sign(services: &Services, event: Event) -> Result<SignedEvent, Failure>
     })
 }
 
-/// Returns a future that completes when a freeze begins that does not exist now.
+/// Returns a future that completes when a new freeze begins.
 fn new_freeze(services: &Services) -> impl Future<Output = ()> {
     let list = || services.mesh.freezes().view().list(services.mesh.now());
     let mut changes = services.mesh.freezes().watch();

@@ -22,7 +22,7 @@ const PART_BYTES_DEFAULT: u64 = 8 << 20;
 /// Maximum value of `size`. Each part is held in memory while it is cut.
 const PART_BYTES_MAX: u64 = 1 << 30;
 
-/// Makes one of these calls, if its result has at most `bytes_max` bytes. Blocks.
+/// Runs one of these file actions. Fails if the result would exceed `bytes_max`. Blocks.
 pub(crate) fn compute(
     services: &Services,
     definition: &Definition,
@@ -48,11 +48,11 @@ pub(crate) fn compute(
 
 fn read(definition: &Definition, arguments: &Fields) -> Result<Value, Failure> {
     let path = arguments.word("path").unwrap_or_default();
-    let found = definition
+    let input = definition
         .inputs
         .get(path)
         .filter(|input| **input != Value::Null);
-    found
+    input
         .or_else(|| arguments.get("default"))
         .cloned()
         .ok_or_else(|| Failure::not_found(format!("{path} does not exist")))
@@ -64,7 +64,8 @@ fn split(
     bytes_max: u64,
     output: &mut Output,
 ) -> Result<Value, Failure> {
-    // A plan also cuts XML or JSON into pieces for a model, which `Format::Lines` would refuse.
+    // Split after any line. `Format::Lines` would reject XML or JSON, which a plan may want to cut
+    // into pieces for a model.
     let any_lines = Format::Records(NonZeroUsize::MIN);
     let format = if arguments.word("format") == Some("csv") {
         Format::Csv

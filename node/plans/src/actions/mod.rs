@@ -67,8 +67,8 @@ impl Kind {
     }
 }
 
-/// Returns whether a trial makes the calls of an action. Even a read-only tool may reach the
-/// network.
+/// Returns whether a trial executes an action. It never calls tools, because even a read-only one
+/// may reach the network.
 pub(crate) fn runs_in_trial(action: &Action) -> bool {
     !matches!(
         Kind::of(action),
@@ -89,11 +89,11 @@ pub(crate) fn answer_reuse_key(
     call: &Call,
     files: &BTreeSet<(AgentName, Option<Hash>)>,
 ) -> Option<Hash> {
-    // An answer that fails a `check` must not come back in every later run.
+    // Do not cache a checked answer. One that fails its `check` would come back in every later run.
     if call.is_checked {
         return None;
     }
-    // A model's answers vary, and a plan that repeats a prompt wants another answer.
+    // The key includes the call's id, because a plan that repeats a prompt wants a new sample.
     cache_key(call, &json!([call.id, files]))
 }
 

@@ -70,7 +70,7 @@ pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, Fai
         return Ok(Quote::default());
     };
 
-    // A token has at least one byte.
+    // A token has at least one byte, so the size in bytes bounds the number of tokens.
     let texts = ["prompt", "question", "system"]
         .into_iter()
         .filter_map(|name| arguments.get(name)?.content());

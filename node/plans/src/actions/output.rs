@@ -17,7 +17,7 @@ use crate::services::Services;
 #[derive(Clone)]
 pub(crate) struct Output {
     pub(crate) value: Value,
-    /// Keeps the blobs in the store that the call has made or passed on.
+    /// Protect the blobs that the call has created or passed on from eviction.
     pub(crate) leases: Vec<Lease>,
     pub(crate) cost: Uftns,
     pub(crate) carbon_ug: u64,
@@ -88,7 +88,7 @@ impl Output {
         temp: &TempFile,
     ) -> Result<BlobRef, Failure> {
         self.budget.check()?;
-        Ok(self.keep(
+        Ok(self.retain(
             services
                 .blobs
                 .import(services.mesh.me(), temp.path())
@@ -98,7 +98,7 @@ impl Output {
 
     pub(super) fn bytes(&mut self, services: &Services, bytes: &[u8]) -> Result<BlobRef, Failure> {
         self.budget.check()?;
-        Ok(self.keep(
+        Ok(self.retain(
             services
                 .blobs
                 .put(services.mesh.me(), bytes)
@@ -109,7 +109,7 @@ impl Output {
     /// Returns the blob with a value's text, and stores it if necessary.
     pub(crate) fn blob(&mut self, services: &Services, value: &Value) -> Result<BlobRef, Failure> {
         match value {
-            Value::File(blob) => Ok(self.keep(services.lease(*blob)?)),
+            Value::File(blob) => Ok(self.retain(services.lease(*blob)?)),
             other => self.bytes(services, other.to_text(services)?.as_bytes()),
         }
     }
@@ -128,7 +128,7 @@ impl Output {
         )
     }
 
-    fn keep(&mut self, lease: Lease) -> BlobRef {
+    fn retain(&mut self, lease: Lease) -> BlobRef {
         let blob = lease.blob();
         self.budget.count([blob]);
         self.leases.push(lease);

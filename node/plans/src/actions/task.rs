@@ -35,7 +35,8 @@ const STDERR_READ_BYTES_MAX: u64 = 16 << 10;
 
 /// Returns a key that is equal for calls that can be the parts of one task.
 pub(crate) fn batch_key(call: &Call) -> Hash {
-    // The parts of a task run in any order, but the calls of a tool must not.
+    // The parts of a task run in any order, but tool calls must keep theirs. So each tool call gets
+    // its own key.
     let tool_call = call.action.tool.as_ref().map(|_| &call.id);
     let shared = call
         .arguments
@@ -112,7 +113,7 @@ pub(crate) fn output(
     let index = OutputIndex::read(&mut reader).map_err(unreadable)?;
     let mut output = Output::within(budget);
 
-    // A host of an unverified part writes the index, so its sizes may be wrong.
+    // The index comes from an untrusted host, so its sizes may be wrong.
     let sizes = index
         .files
         .values()
@@ -152,8 +153,8 @@ pub(crate) fn output(
     Ok(output)
 }
 
-/// Fails if the files lack something from `out/`, or if the program wrote all of them elsewhere. A
-/// step cannot warn.
+/// Fails if the archive omits files from `out/`, or if the program wrote all its files elsewhere.
+/// It is an error because a step has no way to warn.
 fn check_complete(index: &OutputIndex) -> Result<(), Failure> {
     for (omission, paths) in &index.omitted {
         let is_harmless = match omission {
@@ -170,8 +171,8 @@ fn check_complete(index: &OutputIndex) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Limits the files that become arguments or JSON, because those are held in memory. All others are
-/// only referred to.
+/// Limits the total size of the files that become arguments or JSON, because those are held in
+/// memory. Other files are passed by reference.
 fn check_read_bytes(calls: &[Call]) -> Result<(), Failure> {
     let read = calls
         .iter()
@@ -251,8 +252,8 @@ fn agent(address: &str) -> Result<Program, Failure> {
     }))
 }
 
-/// Refuses an MCP server of this node, because a text could then choose a tool that was not
-/// approved or is denied.
+/// Returns the program for `agent.ask`. It rejects this node's MCP servers, because the input text
+/// could otherwise select a tool that is denied or was not approved.
 fn plain_agent(services: &Services, address: &str) -> Result<Program, Failure> {
     let AgentAddress { name, owner } = parse_address(address)?;
     let mut own = services

@@ -81,7 +81,7 @@ impl Folder {
         }
 
         if let Some(original) = original {
-            self.keep(run, path, original)?;
+            self.back_up(run, path, original)?;
         }
         self.write(run, path, content)
     }
@@ -91,11 +91,11 @@ impl Folder {
     /// # Errors
     /// Changes nothing if the file was edited since, or if its old content is gone.
     pub(crate) fn undo(&self, run: Hash, path: &str, net: &NetChange) -> Result<Undone, Failure> {
-        let found = self.content(path)?;
+        let current = self.content(path)?;
         let cleaned = self.root.remove_temporary(writer(run), path.as_ref());
         cleaned.map_err(|error| failure("restore", path, error))?;
 
-        if found != net.before && !net.is_left_by_run(found) {
+        if current != net.before && !net.is_left_by_run(current) {
             if net.before == Some(net.after) {
                 return Ok(Undone::Unchanged);
             }
@@ -111,7 +111,7 @@ impl Folder {
         }
 
         let Some(original) = net.before else {
-            if found.is_none() {
+            if current.is_none() {
                 return Ok(Undone::Unchanged);
             }
             let removed = self.root.remove(path.as_ref());
@@ -120,7 +120,7 @@ impl Folder {
         };
 
         let mut undone = Undone::Unchanged;
-        if found != net.before {
+        if current != net.before {
             let Some(mut old) = self.original(run, path, original)? else {
                 return Err(Failure::not_found(format!(
                     "the old content of {path:?} is no longer in {REPLACED_DIR}"
@@ -164,16 +164,18 @@ impl Folder {
             .map_err(|error| failure("write", path, error))
     }
 
-    fn keep(&self, run: Hash, path: &str, original: BlobRef) -> Result<(), Failure> {
+    fn back_up(&self, run: Hash, path: &str, original: BlobRef) -> Result<(), Failure> {
         if self.find_copy(run, path, original)?.is_some() {
             return Ok(());
         }
-        // If the file has only the run's own content, the owner has deleted the copy.
+        // If the original is no longer at the start of the file, an earlier write backed it up, and
+        // the owner has since deleted that copy.
         let Some(mut old) = start_of(self.read(path)?, original)? else {
             return Ok(());
         };
 
-        // The file may come from a directory that other users cannot enter.
+        // Keep the backup's directories private, because the file may come from a directory that
+        // other users cannot enter.
         let root = self.with_hidden_names()?.with_private_directories();
         let [usual, further] = copy_names(run, path, original);
         let is_taken = if_exists(&usual, root.file(usual.as_ref()))?.is_some();
@@ -182,11 +184,11 @@ impl Folder {
             Ok(()) | Err(ConfinedError::Exists(_)) => {}
             Err(error) => return Err(failure("write", IGNORE_FILE, error)),
         }
-        let kept = root.replace(name.as_ref(), |copy| {
+        let copied = root.replace(name.as_ref(), |copy| {
             copy.set_permissions(old.get_ref().metadata()?.permissions())?;
             io::copy(&mut old, copy).map(drop)
         });
-        kept.map_err(|error| failure("write", &name, error))
+        copied.map_err(|error| failure("write", &name, error))
     }
 
     /// Returns the path and the content of the copy of `original`.
@@ -237,12 +239,13 @@ pub(crate) fn content_of(bytes: impl Read) -> Result<BlobRef, Failure> {
     })
 }
 
-/// Names the temporary file of a run. The node writes one file at a time, so one name is enough.
+/// Returns the id that names a run's temporary file. The node writes one file at a time, so one
+/// name per run is enough.
 fn writer(run: Hash) -> u64 {
     u64::from_be_bytes(run.0.first_chunk().copied().unwrap_or_default())
 }
 
-/// Returns the start of a file, if that is `wanted`.
+/// Returns the first `wanted.size` bytes of a file, if they have the hash of `wanted`.
 fn start_of(file: Option<File>, wanted: BlobRef) -> Result<Option<Take<File>>, Failure> {
     let Some(mut file) = file else {
         return Ok(None);
@@ -254,7 +257,8 @@ fn start_of(file: Option<File>, wanted: BlobRef) -> Result<Option<Take<File>>, F
     Ok(Some(file.take(wanted.size)))
 }
 
-/// Returns where a copy may be. The second path is for a file that was edited between two writes.
+/// Returns the two possible paths of a backup. The second is used if the file was edited between
+/// two writes of the run.
 fn copy_names(run: Hash, path: &str, original: BlobRef) -> [String; 2] {
     let directory = format!("{REPLACED_DIR}/before-{}", run.short());
     [

@@ -92,7 +92,8 @@ impl Run {
         self.update_folder(History::undo).await
     }
 
-    /// Waits until the driver has left the journal, and then runs `update` as the only writer.
+    /// Waits until the driver has stopped writing the journal, and then runs `update` under the
+    /// write lock.
     async fn update_folder(
         &self,
         update: fn(History) -> Result<FolderUpdate, PlanError>,
@@ -106,10 +107,10 @@ impl Run {
             )));
         }
 
-        let turn = Arc::clone(&self.context.writing).lock_owned().await;
+        let write_guard = Arc::clone(&self.context.writing).lock_owned().await;
         let run = self.clone();
         blocking(move || {
-            let _turn = turn;
+            let _write_guard = write_guard;
             update(History::load(run)?)
         })
         .await
@@ -192,16 +193,17 @@ impl History {
 
     /// Returns the writes that an apply must make, with their bytes. Fails if it cannot make all.
     fn missing_writes(&self) -> Result<Vec<(FileChange, Lease)>, PlanError> {
-        // An undo could not restore a file that someone else has given the trial's content.
+        // Before the first apply, a file that already has the trial's content counts as edited,
+        // because it has no backup for an undo to restore.
         let may_have_written = !matches!(self.record.files, FileState::Held | FileState::Undone);
         let mut writes = Vec::new();
         let mut edited = self.edited_inputs(may_have_written)?;
         for (path, net) in self.record.changes.files() {
-            let found = self.folder.content(path)?;
-            if found == Some(net.after) && (may_have_written || found == net.before) {
+            let current = self.folder.content(path)?;
+            if current == Some(net.after) && (may_have_written || current == net.before) {
                 continue;
             }
-            if found != net.before {
+            if current != net.before {
                 edited.insert(path.clone());
                 continue;
             }
@@ -233,9 +235,9 @@ impl History {
         let mut edited = BTreeSet::new();
         for input in self.definition.inputs.keys() {
             let read = self.definition.files_read(services, input)?;
-            let found = self.folder.contents(input)?;
-            for path in read.keys().chain(found.keys()) {
-                let content = found.get(path);
+            let current = self.folder.contents(input)?;
+            for path in read.keys().chain(current.keys()) {
+                let content = current.get(path);
                 let held = self.record.changes.files().get(path);
                 let is_applied =
                     may_have_written && held.is_some_and(|net| content == Some(&net.after));
@@ -259,7 +261,8 @@ impl History {
             Ok(program) => self.effects.irreversible(&program),
             Err(_) => vec!["any call of an agent, a tool or an event".to_owned()],
         };
-        // A later run may have written the same bytes again.
+        // Never undo twice. A later run may have written the same bytes, which would look like this
+        // run's.
         if self.record.files == FileState::Undone {
             return Ok(update);
         }

@@ -20,9 +20,9 @@ use crate::services::Services;
 /// The shared state of all runs. The methods that use blobs block.
 pub(super) struct Context {
     pub(super) services: Arc<Services>,
-    /// Held from reading a file until the outcome of its write is in the journal. Recovery compares
-    /// hashes, so no other write may come in between. There is one lock, because folders may
-    /// overlap.
+    /// The write lock. It is held from reading a file until the outcome of its write is in the
+    /// journal. Recovery compares hashes, so no other write may come in between. One lock serves
+    /// all runs, because their folders may overlap.
     pub(super) writing: Arc<tokio::sync::Mutex<()>>,
     cache: Mutex<Cache>,
 }
@@ -50,19 +50,19 @@ impl Context {
         let me = self.services.mesh.me();
         let mut is_complete = true;
         value.for_each_leaf(&mut |leaf| {
-            let found = match leaf {
+            let acquired = match leaf {
                 Value::File(blob) => blobs.get(me, blob).map(|lease| vec![lease]),
                 Value::Directory(root) => blobs.tree(me, root).ok().map(|(_, leases)| leases),
                 _ => return,
             };
-            is_complete &= found.is_some();
-            leases.extend(found.into_iter().flatten());
+            is_complete &= acquired.is_some();
+            leases.extend(acquired.into_iter().flatten());
         });
         is_complete
     }
 
-    /// Makes blobs durable. `Blobs::sync` also syncs a blob's directories, which is needed only
-    /// once for each.
+    /// Makes blobs durable. `Blobs::sync` also syncs a blob's directory, so it is called only for
+    /// the first blob in each.
     pub(super) fn sync(&self, leases: &[Lease]) -> Result<(), Failure> {
         let mut directories = BTreeSet::new();
         let files: BTreeMap<_, _> = leases.iter().map(|lease| (lease.path(), lease)).collect();
@@ -77,7 +77,11 @@ impl Context {
     }
 
     /// Makes a call's result durable, and offers it to later runs if it has a reuse key.
-    pub(super) fn keep(&self, key: Option<Hash>, output: Output) -> Result<Output, Failure> {
+    pub(super) fn persist_and_cache(
+        &self,
+        key: Option<Hash>,
+        output: Output,
+    ) -> Result<Output, Failure> {
         self.sync(&output.leases)?;
         if let Some(key) = key {
             self.cache.lock().insert(key, &output.value);

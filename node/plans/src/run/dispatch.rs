@@ -19,14 +19,14 @@ use tracing::Instrument as _;
 use super::debug_log::run_span;
 use super::driver::Driver;
 use super::message::{Bill, Lane, Message, Report, Verdict};
-use super::task::Followed;
+use super::task::TrackedTask;
 use super::worker::Worker;
 use crate::actions::{Kind, Output, delivery_key, describe, reuse_key, runs_in_trial, task};
 
 /// Maximum number of calls in one task. One journal record lists them all.
 const CALLS_MAX: usize = 10_000;
-/// Maximum number of effects in one task. Its timeline needs room to show which of them were
-/// refused.
+/// Maximum number of irreversible calls in one task. The task's timeline needs room to show which
+/// of them were refused.
 const EFFECTS_MAX: usize = 200;
 /// Maximum size of a question's text, and of what it shows, in bytes.
 const QUESTION_BYTES_MAX: usize = 2 << 10;
@@ -46,11 +46,12 @@ impl Driver {
         self.replay();
     }
 
-    /// Continues the replay. Once it has reached all calls, finds out what has become of the
-    /// batches that were open.
+    /// Continues the replay. Once the interpreter has reached all journalled calls, this recovers
+    /// the outcome of each batch that was still open.
     fn replay(&mut self) {
         while self.step() {}
-        // Closing a batch without its calls would repeat them later.
+        // An unreadable file blocks the replay. Wait, because closing a batch before its calls have
+        // been reached would repeat them later.
         if self.interpreter.unreadable().is_some() && !self.cancel.is_cancelled() {
             return;
         }
@@ -79,14 +80,14 @@ impl Driver {
 
             let verdict = match intent {
                 Intent::Task => {
-                    let followed = Followed {
+                    let tracked = TrackedTask {
                         id,
                         limit,
                         calls,
                         is_restored: true,
                     };
                     self.spawn(Lane::Task, |worker| async move {
-                        worker.rejoin_task(followed).await
+                        worker.rejoin_task(tracked).await
                     });
                     continue;
                 }
@@ -117,7 +118,7 @@ impl Driver {
         }
         loop {
             while self.step() {}
-            if !self.is_open() || self.open.ready.is_empty() {
+            if !self.may_start_calls() || self.open.ready.is_empty() {
                 return;
             }
             self.route();
@@ -208,7 +209,7 @@ impl Driver {
 
     /// Gives waiting calls to new workers, as far as the lanes have room.
     pub(super) fn start_workers(&mut self) {
-        while self.is_open() {
+        while self.may_start_calls() {
             let mut free = self
                 .open
                 .lanes
@@ -413,8 +414,8 @@ impl Driver {
                 self.leases.extend(output.leases);
                 Ok(output.value)
             }
-            // Later steps can read the failure. A replay knows more answers, so it could not redact
-            // it in the same way.
+            // Redact before journalling, because later steps can read the failure. A replay knows
+            // more secret answers, so redacting then would give a different text.
             Err(failure) => Err(Failure {
                 detail: self.redact(&failure.detail),
                 ..failure

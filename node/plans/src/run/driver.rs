@@ -27,7 +27,7 @@ use crate::error::PlanError;
 use crate::prepared::Prepared;
 use crate::services::{blocking, now};
 
-/// Maximum number of waiting messages, and of messages in one turn.
+/// Capacity of the driver's inbox, and maximum number of messages that it handles per commit.
 pub(super) const MESSAGES_MAX: usize = 256;
 /// Interval at which a frozen run checks for the freeze's expiry, and a failed write to the journal
 /// is repeated.
@@ -43,7 +43,7 @@ pub(super) struct Driver {
     pub(super) leases: Vec<Lease>,
     /// The latest content of each file that a trial holds back.
     held: BTreeMap<String, Lease>,
-    pub(super) open: Open,
+    pub(super) open: PendingWork,
     pub(super) view: watch::Sender<View>,
     /// Cancelled by the owner.
     pub(super) cancel: CancellationToken,
@@ -51,12 +51,12 @@ pub(super) struct Driver {
     last_step: String,
     /// True if the buffered events must survive a power loss.
     pub(super) needs_sync: bool,
-    /// What happens once the buffered events are stored.
+    /// Callbacks that run once the buffered events are stored, such as replies to workers.
     pub(super) after_commit: Vec<Box<dyn FnOnce() + Send>>,
     /// Why the last commit failed.
     disk_problem: Option<String>,
-    /// The freeze that pauses the run, and all freezes at that time. The run tries again when they
-    /// change.
+    /// The freeze that pauses the run, with a snapshot of all freezes at that time. The run tries
+    /// again when the freezes change.
     pub(super) freeze: Option<(Failure, Vec<FreezeRecord>)>,
     /// True if the journal may lack its last records, and the run has not been paused for that yet.
     pub(super) is_outdated: bool,
@@ -64,7 +64,7 @@ pub(super) struct Driver {
 
 /// The unfinished work of a run. A replay rebuilds it, so it is not stored.
 #[derive(Default)]
-pub(super) struct Open {
+pub(super) struct PendingWork {
     /// True while an unreadable file holds up the replay after a restart.
     pub(super) is_replaying: bool,
     /// The calls that have not been assigned to a lane.
@@ -122,7 +122,7 @@ impl Driver {
             record,
             leases: plan.leases,
             held: BTreeMap::new(),
-            open: Open::default(),
+            open: PendingWork::default(),
             view,
             cancel,
             journal,
@@ -134,8 +134,8 @@ impl Driver {
         }
     }
 
-    /// Runs the plan until it has ended. After a restart, `writing` keeps all runs from writing
-    /// files until each has inspected its interrupted write.
+    /// Runs the plan until it has ended. After a restart, the shared `writing` guard keeps all runs
+    /// from writing files until each has checked its interrupted write.
     pub(super) async fn run(
         mut self,
         mut inbox: mpsc::Receiver<Message>,
@@ -151,7 +151,9 @@ impl Driver {
 
         loop {
             let received = std::mem::take(&mut messages);
-            self = self.off_thread(|driver| driver.turn(received)).await;
+            self = self
+                .off_thread(|driver| driver.process_messages(received))
+                .await;
             if self.has_ended() && self.open.workers() == 0 && self.disk_problem.is_none() {
                 break;
             }
@@ -176,7 +178,8 @@ impl Driver {
 
     /// Adds an event to the journal's buffer and applies it.
     pub(super) fn log(&mut self, text: &str, event: Event) {
-        // Losing a result that had no batch only repeats a free computation.
+        // A result without a batch needs no sync, because losing it only repeats a free
+        // computation.
         self.needs_sync |= match &event {
             Event::Finished { call, .. } => self.record.batch_of(call).is_some(),
             _ => true,
@@ -201,7 +204,7 @@ impl Driver {
 
     /// Keeps the content of a file in the blob store, if the run is a trial.
     pub(super) fn hold(&mut self, path: &str, content: BlobRef) {
-        // A missing blob fails the append or the apply that needs it.
+        // Ignore a missing blob here. The append or the apply that needs it will fail.
         if self.record.is_trial
             && let Ok(lease) = self.worker.context.services.lease(content)
         {
@@ -215,7 +218,7 @@ impl Driver {
     }
 
     /// Returns whether new calls may start.
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn may_start_calls(&self) -> bool {
         let is_held = self.record.is_paused || self.freeze.is_some() || self.disk_problem.is_some();
         !is_held
             && self.interpreter.unreadable().is_none()
@@ -258,12 +261,13 @@ impl Driver {
         .await
     }
 
-    fn turn(&mut self, messages: Vec<Message>) {
+    /// Handles a batch of messages, starts what can start, and commits the journal once.
+    fn process_messages(&mut self, messages: Vec<Message>) {
         let context = Arc::clone(&self.worker.context);
         let mut replies = Vec::<(oneshot::Sender<_>, _)>::new();
 
-        // A cancelled call gets no verdict. If its batch were closed first, a crash in between
-        // would repeat the call.
+        // Journal a cancellation first. A cancelled call gets no verdict, so if its batch were
+        // closed first, a crash in between would repeat the call.
         if self.cancel.is_cancelled() {
             self.update_state();
         }
@@ -324,7 +328,7 @@ impl Driver {
             Command::Resume(budget) => self.resume(budget.unwrap_or(self.record.budget.total))?,
             Command::Answer(AnswerRequest { question, answer }) => {
                 let (question, inquiry) = self.record.check_answer(&question, &answer)?;
-                // A free text may be a password, which has no recognisable format.
+                // Log only the size of a free-text answer, because it may be a password.
                 let shown = if inquiry.topic == Topic::Text {
                     format!("{} bytes", answer.len())
                 } else {
@@ -362,7 +366,7 @@ impl Driver {
             )));
         }
 
-        // Prices may have changed during the wait, so the workers start again.
+        // Drop the waiting admissions, so that their workers start again with current prices.
         open.admissions.clear();
         self.interpreter.read_again();
         let retried: Vec<_> = std::mem::take(&mut open.failures).into_keys().collect();
@@ -380,7 +384,7 @@ impl Driver {
 
     /// Opens the waiting batches that the budget allows.
     fn admit(&mut self) {
-        if !self.is_open() {
+        if !self.may_start_calls() {
             return self.open.admissions.clear();
         }
 
@@ -587,7 +591,7 @@ impl Driver {
     }
 }
 
-impl Open {
+impl PendingWork {
     fn workers(&self) -> usize {
         self.lanes.values().map(|(_, workers)| workers).sum()
     }

@@ -172,7 +172,7 @@ impl Run {
         }
     }
 
-    /// Takes the grace period from the jobs that the end of this run stops, or has stopped.
+    /// Makes the jobs that this run stops, or has already stopped, end without a grace period.
     pub(crate) fn deny_grace(&self) {
         self.revocation.cancel();
     }

@@ -39,7 +39,7 @@ pub(super) struct Report {
     pub(super) freeze: Option<Failure>,
 }
 
-/// What has become of a call.
+/// The outcome of a call.
 #[derive(Clone)]
 pub(super) enum Verdict {
     Finished(Result<Output, Failure>),
@@ -68,7 +68,7 @@ pub(super) enum Command {
     Pause,
     Resume(Option<Uftns>),
     Answer(AnswerRequest),
-    /// Only waits for the end of a turn.
+    /// Only waits for the driver's next commit.
     Flush,
 }
 

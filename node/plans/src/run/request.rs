@@ -17,7 +17,7 @@ impl Worker {
     pub(super) async fn request(&self, call: Call) -> Report {
         let services = &self.context.services;
         let kind = Kind::of(&call.action);
-        self.reattached(|| self.has_servers(&call)).await;
+        self.wait_for_reattach(|| self.has_servers(&call)).await;
 
         let key = self.reuse_key(&call).await;
         if let Some(key) = key {
@@ -48,7 +48,7 @@ impl Worker {
             return Report::of([call], &Verdict::Again, None);
         };
 
-        let is_freeze = self.freeze_test();
+        let is_freeze = self.freeze_detector();
         let answer = match kind {
             Some(Kind::Model) => {
                 let asking = model::ask(services, &call, quote, self.program.purpose);
@@ -93,12 +93,12 @@ impl Worker {
                 Report::of([call], &Verdict::Finished(Err(failure)), bill)
             }
             Ok(value) => {
-                // After a replacement during the call, either file may have answered.
+                // If the model was replaced during the call, either file may have answered. Do not cache.
                 let later_key = self.reuse_key(&call).await;
-                let key = key.filter(|_| key == later_key);
+                let key = if key == later_key { key } else { None };
                 let context = Arc::clone(&self.context);
                 blocking(move || {
-                    let outcome = context.keep(key, Output { value, ..output });
+                    let outcome = context.persist_and_cache(key, Output { value, ..output });
                     Report::of([call], &Verdict::Finished(outcome), bill)
                 })
                 .await
@@ -112,13 +112,13 @@ impl Worker {
             return None;
         }
         let gateway = &self.context.services.gateway;
-        // The quote reports a lookup that fails.
+        // Ignore a failed lookup here. `model::quote` reports it.
         let files = Box::pin(gateway.files_of(model::name(call))).await.ok()?;
         answer_reuse_key(call, &files)
     }
 
-    /// Returns whether the model of a call is served, or else whether this node's agents are all
-    /// connected.
+    /// For a model call, returns whether the model is served. For an event, returns whether all of
+    /// this node's agents are attached.
     async fn has_servers(&self, call: &Call) -> bool {
         let services = &self.context.services;
         let is_model = Kind::of(&call.action) == Some(Kind::Model);

@@ -40,7 +40,7 @@ const RUNS_MAX: usize = 500;
 pub struct Runs {
     context: Arc<Context>,
     runs: Arc<Mutex<BTreeMap<Hash, Run>>>,
-    /// Starts take turns, so that a repeated start finds the first one.
+    /// Serialises starts, so that a repeated start finds the run of the first one.
     starting: Arc<Mutex<()>>,
 }
 
@@ -84,7 +84,7 @@ impl Runs {
     ) -> Result<Run, PlanError> {
         let runs = self.clone();
         blocking(move || {
-            let _turn = runs.starting.lock();
+            let _guard = runs.starting.lock();
             if let Some(run) = runs.lock().get(&id) {
                 return Ok(run.clone());
             }
@@ -413,9 +413,9 @@ impl Runs {
     }
 }
 
-/// Returns whether an outdated run is paused when it is loaded, because it would repeat effects. A
-/// failed one is not: all runs become outdated together, and old failures would then hold up their
-/// schedules. Its first `resume` pauses it.
+/// Returns whether an outdated run must be paused when it is loaded, because it would repeat
+/// effects. A failed run is paused only at its first `resume`. All runs become outdated together,
+/// and pausing old failures would block their schedules.
 const fn must_pause_at_once(record: &RunRecord) -> bool {
     record.ended.is_none()
 }

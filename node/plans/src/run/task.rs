@@ -24,14 +24,14 @@ use super::worker::{POLL, Worker};
 use crate::actions::{StorageBudget, native, reuse_key, task};
 use crate::services::{blocking, now};
 
-/// Looking for new results takes time for each part, so a large task waits this long per part
-/// between two looks.
+/// Polling for new results takes time proportional to the number of parts, so the pause between
+/// polls is this long per part.
 const PAUSE_PER_PART: Duration = Duration::from_micros(20);
 /// A shell reports a program that a signal has killed with an exit code above this one.
 const SIGNAL_BASE: u8 = 128;
 
 /// A task and the calls that wait for it.
-pub(super) struct Followed {
+pub(super) struct TrackedTask {
     pub(super) id: Hash,
     pub(super) limit: Uftns,
     /// The calls that have no verdict yet, by part.
@@ -82,8 +82,8 @@ impl Worker {
             spec.options.timeout_ms = remaining_ms.or(spec.options.timeout_ms);
             spec.options.max_cost_uftns = Some(limit);
             spec.options.purpose = self.program.purpose;
-            let is_freeze = self.freeze_test();
-            let followed = Followed {
+            let is_freeze = self.freeze_detector();
+            let tracked = TrackedTask {
                 id,
                 limit,
                 calls: (0..).zip(calls).collect(),
@@ -91,10 +91,10 @@ impl Worker {
             };
 
             match self.submit(spec).await {
-                Ok(task) => next = self.follow(&task, followed, is_freeze).await,
+                Ok(task) => next = self.follow(&task, tracked, is_freeze).await,
                 Err(verdict) => {
                     self.report(Report::of(
-                        followed.calls.into_values(),
+                        tracked.calls.into_values(),
                         &verdict,
                         Some(Bill::free(id)),
                     ))
@@ -105,20 +105,20 @@ impl Worker {
     }
 
     /// Continues a batch that was open when the node stopped.
-    pub(super) async fn rejoin_task(&self, followed: Followed) {
-        let found = self.context.services.tasks.find(&followed.id.to_string());
-        if let Err(error) = &found
+    pub(super) async fn rejoin_task(&self, tracked: TrackedTask) {
+        let lookup = self.context.services.tasks.find(&tracked.id.to_string());
+        if let Err(error) = &lookup
             && !matches!(error, TaskError::NotFound(_))
         {
             // The task may have been paid for, so a person decides whether its calls run again.
             let verdict = Verdict::Unknown(error.to_string());
             return self
-                .report(Report::of(followed.calls.into_values(), &verdict, None))
+                .report(Report::of(tracked.calls.into_values(), &verdict, None))
                 .await;
         }
 
-        if let Ok(task) = found {
-            let Some((calls, _)) = self.follow(&task, followed, self.freeze_test()).await else {
+        if let Ok(task) = lookup {
+            let Some((calls, _)) = self.follow(&task, tracked, self.freeze_detector()).await else {
                 return;
             };
             return self.report(Report::of(calls, &Verdict::Again, None)).await;
@@ -127,16 +127,16 @@ impl Worker {
         // A task is stored before it starts, so this one almost certainly never did. But a node
         // also forgets old tasks.
         let lost = Verdict::Unknown("the node restarted and has no record of its task".to_owned());
-        let verdict = if followed.calls.values().any(is_effect) {
+        let verdict = if tracked.calls.values().any(is_effect) {
             lost
         } else {
             Verdict::Again
         };
 
         self.report(Report::of(
-            followed.calls.into_values(),
+            tracked.calls.into_values(),
             &verdict,
-            Some(Bill::free(followed.id)),
+            Some(Bill::free(tracked.id)),
         ))
         .await;
     }
@@ -193,7 +193,7 @@ impl Worker {
             _,
         )) = &spec
         {
-            self.reattached(|| async {
+            self.wait_for_reattach(|| async {
                 deadline.is_some_and(|deadline| now() >= deadline)
                     || !matches!(
                         services.tasks.agent_price(*query).await,
@@ -214,7 +214,8 @@ impl Worker {
         None
     }
 
-    /// Adds its environment to a native task, and for a trial the need for confinement. The error is the verdict for its calls.
+    /// Adds the environment to a native task, and requires confinement in a trial. The error is the
+    /// verdict for the task's calls.
     async fn complete_native(&self, spec: &mut TaskSpec, calls: &[Call]) -> Result<(), Verdict> {
         let Program::Native(program) = &mut spec.program else {
             return Ok(());
@@ -288,7 +289,7 @@ impl Worker {
     async fn follow(
         &self,
         task: &Task,
-        mut followed: Followed,
+        mut tracked: TrackedTask,
         is_freeze: impl Fn(&Failure) -> bool,
     ) -> Option<(Vec<Call>, Demand)> {
         let mut cancel = pin!(async {
@@ -307,7 +308,7 @@ impl Worker {
             // next step.
             if status.parts_done != parts_seen && status.parts_done < status.parts {
                 parts_seen = status.parts_done;
-                self.report(self.collect(task, &mut followed, &status).await)
+                self.report(self.collect(task, &mut tracked, &status).await)
                     .await;
                 sleep(PAUSE_PER_PART * status.parts).await;
             }
@@ -325,42 +326,40 @@ impl Worker {
             status = settled;
         }
 
-        let mut report = self.collect(task, &mut followed, &status).await;
+        let mut report = self.collect(task, &mut tracked, &status).await;
         let failure = status.failure.unwrap_or_else(|| {
-            Failure::incomplete(format!("task {} was cancelled", followed.id.short()))
+            Failure::incomplete(format!("task {} was cancelled", tracked.id.short()))
         });
         if failure.code == FailureCode::LimitReached
-            && !followed
+            && !tracked
                 .calls
                 .keys()
                 .any(|part| task.may_have_started(*part))
         {
             self.report(report).await;
-            let lacked = followed.limit.saturating_sub(status.bill.cost_uftns);
+            let lacked = tracked.limit.saturating_sub(status.bill.cost_uftns);
             return Some((
-                followed.calls.into_values().collect(),
+                tracked.calls.into_values().collect(),
                 Demand::MoreThan(lacked),
             ));
         }
 
-        if !followed.calls.is_empty() && !self.stop.is_cancelled() {
+        if !tracked.calls.is_empty() && !self.stop.is_cancelled() {
             report.freeze = is_freeze(&failure).then(|| failure.clone());
-            report.verdicts.extend(unfinished(
-                task,
-                followed,
-                &failure,
-                report.freeze.is_some(),
-            ));
+            report
+                .verdicts
+                .extend(unfinished(task, tracked, &failure, report.freeze.is_some()));
         }
         self.report(report).await;
         None
     }
 
-    /// Returns a report with the new results of a task, and removes their calls from `followed`.
-    async fn collect(&self, task: &Task, followed: &mut Followed, status: &TaskStatus) -> Report {
+    /// Returns a report with the new results of a task, and removes their calls from `tracked`.
+    async fn collect(&self, task: &Task, tracked: &mut TrackedTask, status: &TaskStatus) -> Report {
         let services = &self.context.services;
         let is_running = !status.state.has_ended();
-        // If a host is caught lying, the task withdraws that host's unverified results.
+        // If a host is caught lying, the task withdraws that host's unverified results. Hold those
+        // back until the task has ended.
         let me = services.mesh.me();
         let trusts_results = services.ledger.reader().genesis().kind().trusts_reports();
         let may_withdraw = is_running && task.is_sandboxed() && !trusts_results;
@@ -369,18 +368,18 @@ impl Worker {
         let mut unconfirmed = BTreeMap::new();
         let finished = task.parts(0, None).filter(|row| !row.is_stopped());
         for (part, result) in finished.filter_map(|row| Some((row.part, row.result?))) {
-            let Some(call) = followed.calls.get(&part) else {
+            let Some(call) = tracked.calls.get(&part) else {
                 continue;
             };
             if may_withdraw && result.run.is_some() && !is_confirmed(&result, me) {
                 *unconfirmed.entry(call.step.clone()).or_default() += 1;
-            } else if let Some(call) = followed.calls.remove(&part) {
+            } else if let Some(call) = tracked.calls.remove(&part) {
                 results.push((call, result, task.output(part).await));
             }
         }
 
         let context = Arc::clone(&self.context);
-        let is_restored = followed.is_restored;
+        let is_restored = tracked.is_restored;
         let verdicts = results.into_iter().map(move |(call, result, archive)| {
             let verdict = match archive {
                 Err(_) if is_restored && !is_effect(&call) => Verdict::Again,
@@ -402,7 +401,7 @@ impl Worker {
             cost,
             carbon_ug,
             unconfirmed,
-            ..Bill::free(followed.id)
+            ..Bill::free(tracked.id)
         });
         Report {
             verdicts: blocking(move || verdicts.collect()).await,
@@ -420,8 +419,8 @@ fn is_confirmed(result: &PartResult, me: NodeId) -> bool {
         .is_some_and(|run| run.is_verified || run.host == me)
 }
 
-/// Returns the verdict for a part that has a result. An untrusted result is left to the task cache,
-/// which forgets it if its host is caught lying. Blocks.
+/// Returns the verdict for a part that has a result. An untrusted result is not added to the plan
+/// cache. Only the task cache has it, which drops it if its host is caught lying. Blocks.
 fn verdict(
     context: &Context,
     call: &Call,
@@ -434,7 +433,7 @@ fn verdict(
         .and_then(|it| task::output(&context.services, call, &it, &StorageBudget::default()));
     let key = reuse_key(call).filter(|_| is_trusted);
 
-    match output.and_then(|output| context.keep(key, output)) {
+    match output.and_then(|output| context.persist_and_cache(key, output)) {
         Ok(output) if result.run.is_none() => Verdict::Reused(output),
         Err(failure) if is_effect(call) && result.exit.code() == 0 => Verdict::Unknown(format!(
             "it has succeeded, but its result is lost: {failure}"
@@ -449,21 +448,20 @@ fn verdict(
 /// Returns the verdicts for the calls of a task that has ended without their results.
 fn unfinished(
     task: &Task,
-    followed: Followed,
+    tracked: TrackedTask,
     failure: &Failure,
     is_frozen: bool,
 ) -> Vec<(Call, Verdict)> {
     let is_doubtful = |(part, call): (&u32, &Call)| is_effect(call) && task.may_have_started(*part);
-    // One doubtful part ends the whole task, which is not the fault of the parts that were never
-    // sent.
-    let is_interrupted =
-        is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
+    // One part with an unknown outcome ends the whole task. The parts that were never sent are then
+    // made again instead of failing.
+    let is_interrupted = is_frozen || tracked.is_restored || tracked.calls.iter().any(is_doubtful);
 
-    let verdicts = followed.calls.into_iter().map(|(part, call)| {
+    let verdicts = tracked.calls.into_iter().map(|(part, call)| {
         let own_failure = task.part(part).and_then(|row| row.failure);
         let failure = own_failure.unwrap_or_else(|| failure.clone());
         let verdict = match is_doubtful((&part, &call)) {
-            true if followed.is_restored => Verdict::Unknown("the node restarted".to_owned()),
+            true if tracked.is_restored => Verdict::Unknown("the node restarted".to_owned()),
             true => Verdict::Unknown(failure.to_string()),
             false if is_interrupted => Verdict::Again,
             false => Verdict::Finished(Err(failure)),

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::stored_run::{Item, StoredRun};
 
-/// The state of a run after its driver's last turn.
+/// The state of a run after its driver's last commit.
 #[derive(Clone)]
 pub(super) struct View {
     /// Its steps are empty while `live` is set.
@@ -172,7 +172,7 @@ impl View {
         }
     }
 
-    /// Blocks.
+    /// Returns the results of the top-level steps. Blocks.
     pub(super) fn results(&self, run: &StoredRun) -> Result<Results, StoreError> {
         match &self.live {
             Some(live) => {

@@ -58,7 +58,9 @@ impl Worker {
                 &call,
                 files::RESULT_BYTES_MAX,
             );
-            let verdict = Verdict::Finished(output.and_then(|output| context.keep(None, output)));
+            let verdict = Verdict::Finished(
+                output.and_then(|output| context.persist_and_cache(None, output)),
+            );
             Report::of([call], &verdict, None)
         })
         .await
@@ -101,7 +103,10 @@ impl Worker {
     }
 
     /// Shortly after a restart, waits until `is_attached` returns true.
-    pub(super) async fn reattached<F: Future<Output = bool>>(&self, is_attached: impl Fn() -> F) {
+    pub(super) async fn wait_for_reattach<F: Future<Output = bool>>(
+        &self,
+        is_attached: impl Fn() -> F,
+    ) {
         let is_early = || {
             self.restored
                 .is_some_and(|at| monotonic().since_ms(at) < REATTACH_MS)
@@ -111,15 +116,15 @@ impl Worker {
         }
     }
 
-    /// Returns a test for whether a freeze has caused a failure. Call this before the work starts,
-    /// because the freeze may have ended by the time of the failure.
-    pub(super) fn freeze_test(&self) -> impl Fn(&Failure) -> bool + Send + Sync + use<> {
+    /// Returns a predicate that tells whether a freeze caused a failure. Call this before the work
+    /// starts, because the freeze may have ended by the time of the failure.
+    pub(super) fn freeze_detector(&self) -> impl Fn(&Failure) -> bool + Send + Sync + use<> {
         let context = Arc::clone(&self.context);
         let mut changes = self.context.services.mesh.freezes().watch();
         changes.mark_unchanged();
         move |failure| {
-            // An event has the same code if the safety policy denies its agents, and no thaw would
-            // follow.
+            // The code `Frozen` alone is not enough. An event also gets it if the safety policy
+            // denies its agents, and the run would then wait forever for a thaw.
             let has_seen_one =
                 || !context.freezes().is_empty() || changes.has_changed().unwrap_or(false);
             context.freeze().is_some() || failure.code == FailureCode::Frozen && has_seen_one()

@@ -41,14 +41,14 @@ struct PlannedFile {
     change: FileChange,
     /// The bytes to write or to append. In a trial, the whole new content.
     content: Lease,
-    /// The content of which an undo needs a copy.
+    /// The old content, which must be backed up for an undo. `None` if no backup is needed.
     original: Option<BlobRef>,
 }
 
 impl Worker {
     /// Writes files and reports the outcome. `changes` has the run's earlier writes.
     pub(super) async fn write(&self, call: Call, changes: Arc<Changes>) {
-        let _turn = self.context.writing.lock().await;
+        let _write_guard = self.context.writing.lock().await;
         let worker = self.clone();
         let planned = call.clone();
         let write = match blocking(move || worker.plan_write(&planned, &changes)).await {
@@ -105,16 +105,16 @@ impl Worker {
                 after,
             } in files
             {
-                let found = folder.content(path)?;
-                if found != *before && found != Some(*after) {
+                let current = folder.content(path)?;
+                if current != *before && current != Some(*after) {
                     return Err(Failure::incomplete(format!(
                         "{path} has neither its old nor its new content"
                     )));
                 }
-                is_complete &= found == Some(*after);
+                is_complete &= current == Some(*after);
             }
-            // Only directories have several files. They are never appended to, so writing a file
-            // again is harmless.
+            // A partial write can safely be repeated. Only a directory has several files, and
+            // directories are never appended to.
             Ok(if is_complete {
                 written(path)
             } else {
@@ -315,7 +315,11 @@ impl Write {
             after,
         };
         Ok(PlannedFile {
-            original: changes.original(&change).filter(|_| !self.is_append),
+            original: if self.is_append {
+                None
+            } else {
+                changes.original(&change)
+            },
             change,
             content,
         })
@@ -335,8 +339,9 @@ impl Write {
     }
 }
 
-/// Fails unless each path is the one that the plan has `spelled`, or is data and enters no project.
-/// A host or a model may have chosen the others. A plan has nobody to ask, so it renames nothing.
+/// Rejects file names that the user's tools might execute. A path passes if the plan `spelled` it
+/// out, or if it names a data file outside any project. A host or a model may have chosen the other
+/// names. They are rejected instead of renamed, because a run cannot ask the user.
 fn check_names(root: &Path, spelled: &str, paths: &[String]) -> Result<(), Failure> {
     for path in paths {
         folder::check(path)?;

@@ -16,17 +16,18 @@ use crate::prepared::Definition;
 const DAY_MS: u64 = 24 * 3_600_000;
 const SCHEDULE_VALID_MS_DEFAULT: u64 = 90 * DAY_MS;
 const VALID_MS_MAX: u64 = 366 * DAY_MS;
-/// Allows for small corrections of the clock.
+/// How far an approval may be dated in the future. It allows for small corrections of the clock.
 const AHEAD_MS_MAX: u64 = 60_000;
 const BUDGET_MAX: Uftns = Uftns::ftns(1_000_000);
-/// The capabilities that reach nothing but a proposal's own folder and the sandbox.
+/// The capabilities that reach only a proposal's own folder and the sandbox.
 const CONFINED_CAPABILITIES: [&str; 3] = ["fs.read", "fs.write", "sandbox"];
 
 /// Checks that a dashboard login may approve a plan.
 ///
-/// A run has the owner's rights. If a login could approve whatever a token proposes, the two
-/// together could use native programs, tools, and agents and models with `--allow owner`, and
-/// exceed the memory limit of a login's jobs and the priority of the token's.
+/// A run has the owner's rights, so this prevents privilege escalation. If a login could approve
+/// anything that a token proposes, the two together could use native programs, tools, and agents
+/// and models with `--allow owner`. They could also exceed a login's memory limit and the token's
+/// priority.
 pub(super) fn check_login(
     plan: &PlanRow,
     definition: &Definition,

@@ -138,7 +138,7 @@ impl Snapshot {
                 listing.len()
             )));
         }
-        Ok(self.keep(services.blobs.put(services.mesh.me(), &listing)?))
+        Ok(self.retain(services.blobs.put(services.mesh.me(), &listing)?))
     }
 
     fn file(&mut self, services: &Services, file: File) -> Result<BlobRef, Failure> {
@@ -151,10 +151,10 @@ impl Snapshot {
                 "the inputs have {bytes} bytes, but the quota is {quota}; raise `blobs.quota_mib`"
             )));
         }
-        Ok(self.keep(store(services, &file, size)?))
+        Ok(self.retain(store(services, &file, size)?))
     }
 
-    fn keep(&mut self, lease: Lease) -> BlobRef {
+    fn retain(&mut self, lease: Lease) -> BlobRef {
         let blob = lease.blob();
         self.leases.push(lease);
         blob

@@ -60,8 +60,8 @@ struct Shared {
     approvals: Mutex<()>,
 }
 
-/// After a restore or a repair of the node's store, keeps schedules from repeating a run that it
-/// has forgotten.
+/// Skips the due ticks if the store has a new epoch. After a restore or a repair, the store may
+/// have forgotten a run, which its schedule must not repeat.
 fn follow_epoch(services: &Services, plans: &Store) -> io::Result<()> {
     let store = &services.store;
     if store
@@ -254,7 +254,7 @@ impl Plans {
     }
 
     async fn end_work_of_logins(&self) -> Result<EndedPlans, PlanError> {
-        let _turn = self.0.scheduling.lock().await;
+        let _scheduling = self.0.scheduling.lock().await;
         let _approvals = self.0.approvals.lock().await;
         let mut ended = EndedPlans::default();
         for record in self.blocking(|shared| shared.store.all()).await {
@@ -284,7 +284,8 @@ impl Plans {
         Ok(ended)
     }
 
-    /// A failed run stays, because a new approval lets the owner resume it.
+    /// Cancels an active run of a revoked plan. A failed run is left as it is, because the owner
+    /// can resume it after a new approval.
     async fn end_revoked_run(&self, row: &RunRow) -> Result<(), PlanError> {
         let run = self.0.runs.find(&row.id.to_string())?;
         // The jobs of a run that was cancelled earlier may still be in their grace period.

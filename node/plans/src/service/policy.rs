@@ -33,8 +33,8 @@ struct AutoApprove {
 }
 
 impl Policy {
-    /// Reads the policy. Blocks. A file that cannot be read is an error, because it may deny
-    /// something.
+    /// Reads the policy. Blocks. It fails closed: an unreadable file is an error, because it may
+    /// deny something.
     pub(super) fn load(data_dir: &Path) -> Result<Self, PlanError> {
         let path = data_dir.join(POLICY_FILE);
         let policy = match std::fs::read_to_string(&path) {

@@ -34,7 +34,7 @@ impl Plans {
         let mut attempts = BTreeMap::<Hash, TimeMs>::new();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let _turn = self.0.scheduling.lock().await;
+            let _scheduling = self.0.scheduling.lock().await;
             attempts.retain(|_, ended| monotonic().since_ms(*ended) < RETRY_MS);
 
             for (record, due) in self.blocking(Shared::due).await {
@@ -47,7 +47,7 @@ impl Plans {
 
                 // Just after the node's start, a run waits for the agents and models that it calls.
                 if monotonic().since_ms(begun) >= GRACE_MS || self.is_ready(&record).await {
-                    self.handle(&record, due).await;
+                    self.handle_tick(&record, due).await;
                     attempts.insert(run, monotonic());
                 }
             }
@@ -75,13 +75,16 @@ impl Plans {
             return run.resume(request).await;
         }
 
-        let _turn = self.0.scheduling.lock().await;
+        let _scheduling = self.0.scheduling.lock().await;
         let _approvals = self.0.approvals.lock().await;
         if row.state == RunState::Failed {
             self.blocking(move |shared| shared.check_not_revoked(plan, caller))
                 .await?;
         }
-        if let Some(other) = self.blocking(move |shared| shared.rival_of(&row)).await {
+        if let Some(other) = self
+            .blocking(move |shared| shared.conflicting_run(&row))
+            .await
+        {
             let id = other.id.short();
             let state = other.state;
             return Err(PlanError::Conflict(format!(
@@ -93,7 +96,7 @@ impl Plans {
         run.resume(request).await
     }
 
-    async fn handle(&self, record: &Record, due: Due) {
+    async fn handle_tick(&self, record: &Record, due: Due) {
         let plan = record.definition.hash;
         let request = StartRequest {
             arguments: record.scheduled_arguments.clone(),
@@ -110,13 +113,13 @@ impl Plans {
             {
                 // The tick stays due, so a later poll tries again.
                 Err(PlanError::Unavailable(reason)) => {
-                    return self.record(plan, None, Some(reason)).await;
+                    return self.record_tick(plan, None, Some(reason)).await;
                 }
                 started => (tick, started.err().map(|error| error.to_string())),
             },
         };
 
-        self.record(
+        self.record_tick(
             plan,
             Some(tick),
             problem.map(|reason| format!("skipped the run of {tick}: {reason}")),
@@ -124,7 +127,7 @@ impl Plans {
         .await;
     }
 
-    async fn record(&self, plan: Hash, handled: Option<TimeMs>, problem: Option<String>) {
+    async fn record_tick(&self, plan: Hash, handled: Option<TimeMs>, problem: Option<String>) {
         let saved = self.blocking(move |shared| {
             if handled.is_none() && shared.store.get(plan)?.problem == problem {
                 return Ok(());
@@ -178,7 +181,7 @@ impl Plans {
 
 impl Shared {
     /// Returns an active run of the schedule that a failed run belongs to.
-    fn rival_of(&self, run: &RunRow) -> Option<RunRow> {
+    fn conflicting_run(&self, run: &RunRow) -> Option<RunRow> {
         let own = self.store.get(run.plan);
         let is_rival = |other: Arc<Record>| match &own {
             Ok(own) => own.definition.schedule.is_some() && own.is_version_of(&other),

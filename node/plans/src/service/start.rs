@@ -178,8 +178,8 @@ impl Shared {
             .map_err(|failure| refusal(&failure))
     }
 
-    /// Call this after [`Self::admit`], because the owner may revoke the approval during a long
-    /// snapshot. Blocks.
+    /// Checks the permission against the stored plan and policy as they are now. Call this after
+    /// [`Self::admit`], because the owner may revoke the approval during a long snapshot. Blocks.
     fn current_permission(&self, hash: Hash) -> Result<Permission, PlanError> {
         self.permission(&self.policy()?, &*self.store.get(hash)?)
     }
@@ -196,9 +196,11 @@ impl Shared {
             return Ok(());
         }
 
-        let known = BTreeSet::from_iter(self.runs.list().iter().map(|row| row.id));
+        let existing_runs = BTreeSet::from_iter(self.runs.list().iter().map(|row| row.id));
         let change = |record: &mut Record| {
-            record.runs_of_logins.retain(|id| known.contains(id));
+            record
+                .runs_of_logins
+                .retain(|id| existing_runs.contains(id));
             record.runs_of_logins.insert(run);
         };
         self.store.update(plan, change).map(drop)
@@ -239,13 +241,13 @@ impl Shared {
 
         for action in &stored.actions {
             let name = &action.name;
-            let Some(found) = current.iter().find(|it| it.name == *name) else {
+            let Some(available) = current.iter().find(|it| it.name == *name) else {
                 return Err(Failure::absent(format!(
                     "the tool {name} is gone; attach its MCP server with \
                      `mesh30k agent attach --mcp`"
                 )));
             };
-            if (&found.version, &found.tool) != (&action.version, &action.tool) {
+            if (&available.version, &available.tool) != (&action.version, &action.tool) {
                 return Err(Failure::forbidden(format!(
                     "the schema of {name} has changed since the plan was checked; {again}"
                 )));
@@ -298,7 +300,8 @@ impl Shared {
     }
 }
 
-/// A problem of the node, such as a full disk, is temporary. The scheduler then retries the tick.
+/// Converts a failure to start a run. A problem of the node, such as a full disk, counts as
+/// temporary, so the scheduler retries the tick.
 fn refusal(failure: &Failure) -> PlanError {
     match failure.code {
         FailureCode::Internal => PlanError::Unavailable(failure.to_string()),

@@ -214,10 +214,10 @@ impl Store {
     /// Finds a record by its hash, which may be abbreviated.
     pub(super) fn find(&self, prefix: &str) -> Result<Arc<Record>, PlanError> {
         let records = self.lock();
-        let mut found = records
+        let mut matches = records
             .iter()
             .filter(|(hash, _)| hash.to_string().starts_with(prefix));
-        match (found.next(), found.next()) {
+        match (matches.next(), matches.next()) {
             (None, _) => Err(unknown(prefix)),
             (Some((_, record)), None) if prefix.len() >= PREFIX_DIGITS_MIN => {
                 Ok(Arc::clone(record))
@@ -258,7 +258,7 @@ impl Store {
                 };
                 None
             }
-            None => victim(&records, &record, runs)?,
+            None => plan_to_evict(&records, &record, runs)?,
         };
 
         let record = self.save(&mut records, record)?;
@@ -385,10 +385,10 @@ impl Store {
         if !old.was_approved {
             self.remove_folder(records, &folder);
         } else if self.is_unused(records, &folder) && folder.exists() {
-            // Runs may have written results. Under its old name, a later proposal could reuse and
-            // delete the folder.
-            let kept = folder.with_extension(format!("evicted-{}", old.created.0));
-            fs::rename(&folder, kept).map_err(|error| {
+            // Keep the folder, because runs may have written results. Rename it, because a later
+            // proposal could reuse and delete it under its old name.
+            let renamed = folder.with_extension(format!("evicted-{}", old.created.0));
+            fs::rename(&folder, renamed).map_err(|error| {
                 PlanError::Unavailable(format!("cannot rename {}: {error}", folder.display()))
             })?;
         }
@@ -434,7 +434,7 @@ impl Store {
 
 /// Returns the plan that must be evicted to make room for `new`. A proposal evicts only a proposal
 /// of the same token.
-fn victim(
+fn plan_to_evict(
     records: &Records,
     new: &Record,
     runs: &BTreeMap<Hash, bool>,

@@ -80,7 +80,8 @@ impl Plans {
 
         let slot = self.slot(caller).await?;
         let catalog = self.catalog(caller).await?;
-        // A client that disconnects must neither free its slot early nor leave a folder behind.
+        // Work in a separate task, so that a client that disconnects neither frees its slot early
+        // nor leaves a folder behind.
         let work = spawn("plan-submit", async move {
             let _slot = slot;
             let checked = plans.blocking(move |shared| {
@@ -209,7 +210,7 @@ impl Shared {
         }))
     }
 
-    /// Returns the name of the token that proposes a plan. The owner's own plans are no proposals.
+    /// Returns the name of the token that proposes a plan, or `None` for the owner.
     fn proposer_name(&self, caller: Caller) -> Result<Option<String>, Failure> {
         match caller {
             Caller::Owner => Ok(None),
@@ -266,8 +267,9 @@ impl Shared {
         Ok(Some(Folder::open(&self.services, path)?))
     }
 
-    /// Answers a repeated proposal once the owner has used its folder, which may now hold results
-    /// that are private.
+    /// Returns the response to a repeated proposal whose folder the owner has since used. The
+    /// folder may now hold private results, so the plan is not simulated again. Returns `None` if
+    /// the owner has not used it.
     fn taken_over(&self, folder: &Path) -> Option<Result<PlanDetail, PlanError>> {
         let mut records = self.store.all();
         records.retain(|record| self.store.folder_of(record) == folder);

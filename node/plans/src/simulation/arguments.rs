@@ -1,5 +1,5 @@
-//! What a simulation assumes and says about the arguments of a run. An approval covers all values,
-//! so it uses none.
+//! How a simulation treats the arguments of a run. An approval covers all possible values, so the
+//! simulation assumes the worst case instead of using actual ones.
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::flow::{Flow, Place};
@@ -11,8 +11,9 @@ use mesh30k_types::blob::BlobRef;
 
 use super::callees::UNKNOWN_TEXT_BYTES;
 
-/// Returns the stand-ins for estimating a step, with one case for each model or agent that an
-/// argument can choose. A text that the run's arguments can reach is as long as all of them may be.
+/// Returns the placeholder arguments for estimating a step, with one case for each model or agent
+/// that an argument can choose. A text that depends on the run's arguments is assumed to have their
+/// combined maximum size.
 pub(super) fn cases(program: &Program, flow: &Flow<'_>, place: &Place<'_>) -> Vec<Fields> {
     let mut largest = Fields::new();
     for (name, node) in &place.arguments {

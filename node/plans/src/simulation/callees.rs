@@ -19,7 +19,7 @@ use super::samples::bytes_of;
 use crate::actions::{Kind, model, task};
 use crate::services::Services;
 
-/// Assumptions for what is not advertised.
+/// Defaults for values that a callee does not advertise.
 const CALL_MS: u64 = 1_000;
 const AGENT_SLOTS: u64 = 4;
 const TOKENS_PER_S: u32 = 20;
@@ -28,7 +28,7 @@ pub(super) const UNKNOWN_TEXT_BYTES: u64 = 2_000;
 /// The default of `max_tokens`.
 const ANSWER_TOKENS: u64 = 1_024;
 
-/// Estimates the calls that one step makes at one time. People take no time and cost nothing.
+/// Estimates one batch of a step's calls. Questions to people count as instant and free.
 pub(super) async fn estimate(
     services: &Services,
     market: &Market,
@@ -108,8 +108,8 @@ async fn agent(
     })
 }
 
-/// Assumes that every answer has `max_tokens`, that the dearest server gives it, and that a council
-/// makes all its calls.
+/// Estimates model calls for the worst case: every answer has `max_tokens`, the most expensive
+/// server gives it, and a council makes all its calls.
 async fn ask_model(
     services: &Services,
     market: &Market,
@@ -144,7 +144,8 @@ async fn ask_model(
     })
 }
 
-/// A host that takes no sandboxed jobs is assumed to be on the same grid as this node.
+/// Returns a host's quote. A host without one, which takes no sandboxed jobs, is assumed to be on
+/// the same power grid as this node.
 fn host_or_own(market: &Market, id: NodeId) -> Candidate {
     let own = market.outlook.own;
     let quoted = market.outlook.others.iter().find(|host| host.id.host == id);

@@ -73,7 +73,7 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
         .clone()
         .filter_map(|(index, place)| Some((index, source(place.step)?)))
         .collect();
-    // If a list is cut, it should keep the files.
+    // Sort files first, so that they survive if a list is truncated.
     sources.sort_by_key(|(index, _)| {
         report.flow.steps[*index].step.action().and_then(Kind::of) != Some(Kind::Read)
     });
@@ -88,10 +88,10 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
             .arguments
             .values()
             .chain([&place.control, &place.start]);
-        let found: BTreeSet<_> = nodes.flat_map(|node| &reached[*node]).collect();
+        let reaching: BTreeSet<_> = nodes.flat_map(|node| &reached[*node]).collect();
 
         let mut names = Vec::new();
-        for name in found
+        for name in reaching
             .iter()
             .take(SOURCES_MAX)
             .map(|position| shortened(&sources[**position].1, SOURCE_CHARS_MAX))
@@ -100,7 +100,7 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
                 names.push(name);
             }
         }
-        if found.len() > SOURCES_MAX {
+        if reaching.len() > SOURCES_MAX {
             names.push("and more".to_owned());
         }
 
@@ -160,14 +160,14 @@ fn outline(expression: &Expression, chars_max: usize) -> String {
     start_of(chars_max, |out| write_outline(out, expression))
 }
 
-/// Shows a value with control characters escaped. Redaction would let a plan hide text behind a
-/// fake secret.
+/// Shows a value with control characters escaped. It is not redacted, because a plan could then
+/// hide text from the approver inside a fake secret.
 fn excerpt(value: &Value, chars_max: usize) -> String {
     start_of(chars_max, |out| write_literal(out, value))
 }
 
-/// Shows the start of a text, and says how much is missing. The whole could take gigabytes, so it
-/// is never built.
+/// Shows the start of a text, and says how much is missing. The whole text could take gigabytes, so
+/// it is never built.
 fn start_of(chars_max: usize, write: impl FnOnce(&mut TextStart) -> fmt::Result) -> String {
     let mut start = TextStart {
         text: String::new(),

@@ -19,8 +19,9 @@ const LOCAL_PART_MS: u64 = 5;
 const REMOTE_PART_MS: u64 = 40;
 /// The assumed transfer speed, 100 Mbit/s.
 const FETCH_BYTES_PER_MS: u64 = 12_500;
-/// A host quotes between 100 % and 150 % of its rate, depending on how many of the task's parts it
-/// has at that moment. That cannot be predicted, and this value is within a fifth of both ends.
+/// Assumed price of a busy host, in percent of its rate. A host quotes between 100 % and 150 %,
+/// depending on how many of the task's parts it holds. That cannot be predicted, and this value is
+/// within a fifth of both ends.
 const BUSY_RATE_PERCENT: u64 = 120;
 
 /// One part of a task.
@@ -36,7 +37,8 @@ pub(super) struct Market {
     /// The fuel and the run time in microseconds of the samples. They start with a prior of 0.1 s
     /// at 3 x 10^9 fuel/s.
     measured: (u64, u64),
-    /// The time for which all parts so far keep all the slots that they may use busy.
+    /// Total run time of all parts so far, divided by the slots available to them. It is a lower
+    /// bound on the run's duration.
     pub(super) busy_ms: f64,
 }
 
@@ -52,7 +54,7 @@ struct Host {
 
 /// A part in progress. The fields are ordered for a heap of end times.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Attempt {
+struct RunningPart {
     end_ms: u64,
     host: usize,
     start_ms: u64,
@@ -177,7 +179,7 @@ impl Market {
                     ran_at_ms
                 };
 
-                running.push(Reverse(Attempt {
+                running.push(Reverse(RunningPart {
                     end_ms,
                     host,
                     start_ms: now_ms,
@@ -195,7 +197,7 @@ impl Market {
                 placed += 1;
             }
 
-            let Some(Reverse(Attempt {
+            let Some(Reverse(RunningPart {
                 end_ms,
                 host,
                 start_ms,

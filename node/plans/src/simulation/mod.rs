@@ -52,8 +52,9 @@ use crate::actions::{Kind, StorageBudget, files};
 use crate::prepared::Prepared;
 use crate::services::{Services, blocking};
 
-/// No sample runs after this time, and the simulation stops after the second one.
+/// No new sample starts after this time.
 const SAMPLING_MS: u64 = 30_000;
+/// Time limit of a whole simulation.
 const TOTAL_MS: u64 = 40_000;
 /// The file actions of a simulation may make this many bytes, plus a multiple of the size of the
 /// inputs. A spending token can send only small inputs, so it cannot fill the memory or the disk.

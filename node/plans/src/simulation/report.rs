@@ -257,8 +257,8 @@ impl<'a> Report<'a> {
 
     /// Names the first steps that match, or returns `None` if there is none.
     fn names(&self, matches: impl Fn(usize) -> bool) -> Option<String> {
-        let mut found = (0..self.tallies.len()).filter(|index| matches(*index));
-        let first: Vec<_> = found
+        let mut matching = (0..self.tallies.len()).filter(|index| matches(*index));
+        let first: Vec<_> = matching
             .by_ref()
             .take(5)
             .map(|index| self.flow.steps[index].step.path.as_str())
@@ -267,7 +267,7 @@ impl<'a> Report<'a> {
             return None;
         }
         let names = first.join(", ");
-        match found.count() {
+        match matching.count() {
             0 => Some(names),
             more => Some(format!("{names} and {more} more steps")),
         }

@@ -7,7 +7,7 @@ use mesh30k_plans_core::value::Value;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Limits;
 
-/// Number of calls that are run of those that a step makes at one time.
+/// Maximum number of calls that are sampled from one batch of a step.
 pub(super) const SAMPLES_MAX: usize = 5;
 
 /// One measured call.
@@ -25,7 +25,8 @@ pub(super) struct Samples {
     sums: BTreeMap<u64, ([u128; 2], u128)>,
     /// One output for each output size.
     outputs: BTreeMap<u64, Value>,
-    /// The predicted size of all outputs so far, less that of their stand-ins, in bytes.
+    /// The accumulated error in bytes: the predicted size of all outputs so far, minus the size of
+    /// their stand-ins.
     carry_bytes: i128,
 }
 
@@ -106,9 +107,9 @@ impl Samples {
         self.predict(0, input_bytes)
     }
 
-    /// Returns a sample's output to use in place of a call's own. The choice diffuses the error, so
-    /// that the total size of the stand-ins stays near the predicted one. The estimates of later
-    /// steps depend on that size.
+    /// Returns a sample's output to use in place of a call's own. It uses error diffusion, so that
+    /// the total size of the stand-ins stays near the predicted total. The estimates of later steps
+    /// depend on that size.
     pub(super) fn stand_in(&mut self, input_bytes: u64) -> Value {
         let wanted = self.predict(1, input_bytes).map_or(0, i128::from) + self.carry_bytes;
         let key = u64::try_from(wanted).unwrap_or(0);
@@ -139,7 +140,7 @@ impl Samples {
             input_bytes as f64,
         ) {
             (Some((x0, y0)), Some((x1, y1)), x) => y0 + (y1 - y0) * (x - x0) / (x1 - x0),
-            // The fuel for a tiny input is mostly the program's start.
+            // The offset models a fixed start-up cost, which dominates the fuel for a tiny input.
             (Some((x0, y0)), None, x) => y0 * (x + 1_000.0) / (x0 + 1_000.0),
             (None, above, _) => above?.1,
         };

@@ -50,7 +50,7 @@ impl Simulator<'_> {
     /// Estimates the calls of the step at `index`, and returns their results or stand-ins.
     pub(super) fn sandbox(&mut self, index: usize, calls: &[Call]) -> Vec<Value> {
         let mut entries = self.entries(index, calls);
-        self.recall(index, calls, &mut entries);
+        self.fill_from_cache(index, calls, &mut entries);
 
         let mut seen = BTreeSet::new();
         let mut runnable = Vec::new();
@@ -82,7 +82,7 @@ impl Simulator<'_> {
                 .map(|position| calls[*position].clone())
                 .collect::<Vec<_>>(),
         );
-        self.recall(index, calls, &mut entries);
+        self.fill_from_cache(index, calls, &mut entries);
 
         let results = chosen
             .iter()
@@ -99,7 +99,7 @@ impl Simulator<'_> {
     }
 
     /// Keeps the inputs or outputs of calls in the blob store, and counts them.
-    fn keep(&mut self, leases: Vec<Lease>) {
+    fn retain(&mut self, leases: Vec<Lease>) {
         self.storage.count(leases.iter().map(Lease::blob));
         self.leases.extend(leases);
     }
@@ -129,7 +129,7 @@ impl Simulator<'_> {
                     },
                     leases,
                 )) => {
-                    self.keep(leases);
+                    self.retain(leases);
                     for (position, job) in positions
                         .into_iter()
                         .zip(parts.iter().map(|part| program.job(part)))
@@ -149,7 +149,7 @@ impl Simulator<'_> {
     }
 
     /// Fills in the results that the task cache has.
-    fn recall(&mut self, index: usize, calls: &[Call], entries: &mut [Entry]) {
+    fn fill_from_cache(&mut self, index: usize, calls: &[Call], entries: &mut [Entry]) {
         for (call, entry) in calls
             .iter()
             .zip(entries)
@@ -195,7 +195,7 @@ impl Simulator<'_> {
         }
         match task::output(self.services, call, archive, &self.storage) {
             Ok(output) => {
-                self.keep(output.leases);
+                self.retain(output.leases);
                 output.value
             }
             Err(_) if self.storage.is_spent() => Value::Unknown,
@@ -210,8 +210,8 @@ impl Simulator<'_> {
     /// Runs calls on this node, which puts their results into the task cache. If none finishes in
     /// time, it returns a lower bound of their fuel.
     ///
-    /// A sample keeps the run's fuel limit, because the limit is a part of the cache key. A timeout
-    /// bounds it instead.
+    /// A sample keeps the run's fuel limit, because that limit is part of the cache key. A timeout
+    /// bounds the sample instead.
     fn run_samples(&mut self, index: usize, calls: &[Call]) -> Option<u64> {
         // All calls of a step have the same `memory`.
         let parallel = match parallel_max(calls.first()?, self.sample_memory_mib) {
@@ -236,7 +236,7 @@ impl Simulator<'_> {
 
             self.sampler.tasks += 1;
             match self.wait(self.run_task(&batch, timeout_ms)) {
-                Some(Ok(Some(archives))) => self.keep(archives),
+                Some(Ok(Some(archives))) => self.retain(archives),
                 Some(Ok(None)) => {
                     fuel_min = Some(timeout_ms.saturating_mul(self.market.fuel_per_ms()));
                     let limit = SpanMs(timeout_ms);
@@ -280,8 +280,8 @@ impl Simulator<'_> {
             ..spec
         };
 
-        // The samples of a proposal must not get the owner's rights. They are local and free, and
-        // their tasks are not the token's to read, so they run like those of a login.
+        // A proposal's samples must not get the owner's rights, and the token must not be able to
+        // read their tasks. They are local and free, so they run as a login.
         let submitter = if self.is_proposal {
             Caller::Login
         } else {
@@ -343,7 +343,8 @@ impl Simulator<'_> {
         ) in calls.iter().zip(entries)
         {
             let hash_of = |name| Some(call.arguments.get(name)?.content()?.hash);
-            // Of the calls that get a sample's output as their input, one does so in the run too.
+            // Several calls may get the same sampled output as their input. Only one of them will
+            // get it in the real run too.
             let has_real_input =
                 has_exact_rest && hash_of("stdin").is_some_and(|hash| real_outputs.contains(&hash));
             let is_real =

@@ -22,17 +22,17 @@ use crate::services::Services;
 /// Maximum number of files that are listed by name. Beyond that, each step has one entry with a
 /// pattern.
 const FILES_MAX: usize = 100;
-/// A larger file gets no diff.
+/// Maximum size of a file for which a diff is shown.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
-/// A longer diff is cut.
+/// Maximum size of a diff. Longer ones are truncated.
 const DIFF_BYTES_MAX: usize = 16 << 10;
-/// After this time, a diff is still correct but no longer minimal.
+/// Time limit for computing a minimal diff. After it, the diff is still correct but may be longer.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The files that a run would write.
 pub(super) struct Writes {
     folder: Result<Folder, Failure>,
-    /// Each with the index of its step.
+    /// The listed files, each with the index of the step that writes it.
     listed: Vec<(usize, FileWrite)>,
     /// The steps that write files that are not listed.
     incomplete: BTreeSet<usize>,
@@ -47,7 +47,8 @@ impl Writes {
         }
     }
 
-    /// Adds the files of one call of the step at `index`, until the simulation is over.
+    /// Adds the files written by one call of the step at `index`. Stops early if `is_over` returns
+    /// `true`.
     pub(super) fn add(
         &mut self,
         services: &Services,
@@ -118,8 +119,9 @@ impl Writes {
             let Body::Call { action, arguments } = &report.flow.steps[index].step.body else {
                 continue;
             };
-            let is_open = self.incomplete.contains(&index) || !report.has_seen_all_calls(index);
-            if is_open
+            let is_incomplete =
+                self.incomplete.contains(&index) || !report.has_seen_all_calls(index);
+            if is_incomplete
                 && Kind::of(action) == Some(Kind::Write)
                 && let Some(path) = arguments.get("path")
             {
@@ -235,7 +237,7 @@ impl Writes {
 /// A path, and its new content if that is exactly known.
 type File<'a> = (&'a str, Option<&'a Value>);
 
-/// Returns `None` for content that is too large or is not text.
+/// Reads `content` as text. Returns `None` if it is too large or is not text.
 pub(crate) fn text_of(content: impl Read) -> Option<String> {
     let mut text = String::new();
     let bytes = content

@@ -1,4 +1,4 @@
-//! The rule for the directories that another machine's files may enter.
+//! Decides into which directories the result files from another machine may be written.
 //!
 //! Some tools run commands from a data file, such as `package.json`, so a safe name is not enough.
 //! A *project* takes no result without the user's consent. A directory is a project if it is a Git
@@ -21,14 +21,14 @@ const MARKERS: [&str; 5] = [".git", ".ssh", ".profile", ".bashrc", ".zshrc"];
 pub struct ProjectCheck {
     top: PathBuf,
     is_project: bool,
-    /// Each subdirectory is judged once, before its first result, so results cannot make it a
-    /// project.
+    /// Caches whether each subdirectory is a project. It is checked before its first result is
+    /// written, so the results themselves cannot turn it into a project.
     subdirectories: BTreeMap<PathBuf, bool>,
 }
 
 impl ProjectCheck {
-    /// `top` must be canonical, but need not exist. It is also a project if it contains `work_dir`,
-    /// in which the task was submitted.
+    /// `top` must be canonical, but need not exist. It also counts as a project if it contains
+    /// `work_dir`, the directory from which the task was submitted.
     pub fn new(top: &Path, work_dir: Option<&Path>) -> Self {
         Self {
             top: top.to_owned(),
@@ -46,12 +46,13 @@ impl ProjectCheck {
 
     /// Returns whether a file at this relative path would be in a project.
     pub fn enters_project(&mut self, file: &Path) -> bool {
-        // Git has already listed the subdirectories, except those with their own repository.
+        // The check of `top` has covered all tracked files below it, except those in nested
+        // repositories. So only the markers are left to check.
         self.is_project
             || file.ancestors().skip(1).any(|dir| {
-                let known = self.subdirectories.entry(dir.to_owned());
+                let cached = self.subdirectories.entry(dir.to_owned());
                 !dir.as_os_str().is_empty()
-                    && *known.or_insert_with(|| has_marker(&self.top.join(dir)))
+                    && *cached.or_insert_with(|| has_marker(&self.top.join(dir)))
             })
     }
 }
@@ -60,8 +61,8 @@ fn has_marker(dir: &Path) -> bool {
     MARKERS.iter().any(|name| dir.join(name).exists())
 }
 
-/// Git fails if it is not installed, or if the repository belongs to another user. Any content may
-/// then be source code.
+/// Returns whether Git tracks source code in `dir`. If Git fails (it is not installed, or the
+/// repository belongs to another user), any content of `dir` counts as source code.
 fn may_have_tracked_source(dir: &Path) -> bool {
     if !dir.ancestors().any(is_repository) {
         return false;
@@ -92,15 +93,16 @@ pub fn tracked_files(dir: &Path) -> Option<Vec<PathBuf>> {
 /// Returns the paths that a git command prints, or `None` if it fails.
 pub fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Option<Vec<PathBuf>> {
     let mut git = Command::new("git");
-    // A repository's configuration names programs: a file system monitor, hooks, and the transports
-    // with which a partial clone fetches the trees of a sparse index.
+    // Stop the repository's configuration from running programs: a file system monitor, hooks, or
+    // the transports with which a partial clone fetches missing objects.
     git.args(["-c", "core.fsmonitor=", "-c", "core.hooksPath=/dev/null"])
         .env("GIT_ALLOW_PROTOCOL", "")
         .env("GIT_NO_LAZY_FETCH", "1");
 
-    // The shims of version managers let the current directory choose the program.
+    // Run git from `/`. With a version manager's shim, the current directory could choose which
+    // program runs.
     git.current_dir("/").arg("-C").arg(repository).args(args);
-    // In a hook, these describe the outermost repository.
+    // Git sets these when it runs a hook, and they would point to that hook's repository.
     git.env_remove("GIT_DIR")
         .env_remove("GIT_WORK_TREE")
         .env_remove("GIT_INDEX_FILE");

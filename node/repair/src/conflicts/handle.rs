@@ -81,10 +81,10 @@ impl ConflictHandle {
         let mut list = ConflictList::default();
         while let Some((sector, answer)) = answers.next().await {
             match answer {
-                Ok((matching, first)) => {
+                Ok((matching, cases)) => {
                     list.matching = list.matching.saturating_add(matching);
                     list.conflicts
-                        .extend(first.into_iter().map(|case| ConflictRow { sector, case }));
+                        .extend(cases.into_iter().map(|case| ConflictRow { sector, case }));
                     list.conflicts.sort_by_key(|row| row.case.rank());
                     list.conflicts.truncate(filter.limit.into());
                 }
@@ -185,7 +185,7 @@ impl ConflictHandle {
         sector: SectorId,
         request: impl Request<ConflictRequest, Answer = Refusable<T>> + Clone,
     ) -> Refusable<T> {
-        let known = self
+        let coordinator = self
             .mesh
             .sectors()
             .coordinators()
@@ -193,7 +193,7 @@ impl ConflictHandle {
             .await
             .map(|coordinator| vec![coordinator.node]);
         let mut answer = Err(ConflictError::NoSector(sector));
-        for node in known.unwrap_or_else(|| voters(&self.mesh.roster(), sector).to_vec()) {
+        for node in coordinator.unwrap_or_else(|| voters(&self.mesh.roster(), sector).to_vec()) {
             answer = self.ask(node, request.clone()).await;
             if !matches!(
                 answer,

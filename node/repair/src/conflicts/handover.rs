@@ -33,19 +33,19 @@ struct Handover {
     is_saved: bool,
     /// The generation and the monotonic time of the last complete attempt.
     sent: Option<(u32, TimeMs)>,
-    /// The state of the last iteration. If its group has ended since then, it has that group's
-    /// final records.
+    /// The voter state from the previous iteration. If its Raft group has ended since then, this
+    /// still holds that group's final records.
     voter_state: Option<SharedVoterState>,
 }
 
 /// Keeps a copy in `dir` for each sector in which this node votes. Never returns.
-pub(super) async fn run(hub: &ConflictHandle, dir: &Path) {
+pub(super) async fn run(handle: &ConflictHandle, dir: &Path) {
     let mut handovers: BTreeMap<SectorId, Handover> = BTreeMap::new();
     loop {
-        let voted_in: Vec<SectorId> = hub
+        let voted_in: Vec<SectorId> = handle
             .mesh
             .roster()
-            .sectors_voted_in_by(hub.mesh.me())
+            .sectors_voted_in_by(handle.mesh.me())
             .collect();
         for &sector in &voted_in {
             let Entry::Vacant(vacant) = handovers.entry(sector) else {
@@ -60,11 +60,11 @@ pub(super) async fn run(hub: &ConflictHandle, dir: &Path) {
         }
 
         for (&sector, handover) in &mut handovers {
-            handover.follow(hub.mesh.sectors().voter_groups().state(sector));
+            handover.follow(handle.mesh.sectors().voter_groups().state(sector));
             if let Err(error) = handover.save().await {
                 tracing::warn!(rate_limited = true, %error, %sector, "cannot save the conflict log's copy");
             }
-            if let Err(error) = handover.send(hub, sector).await {
+            if let Err(error) = handover.send(handle, sector).await {
                 tracing::debug!(%error, %sector, "cannot hand over the conflict log; will retry");
             }
         }
@@ -118,8 +118,12 @@ impl Handover {
         Ok(())
     }
 
-    async fn send(&mut self, hub: &ConflictHandle, sector: SectorId) -> Result<(), ConflictError> {
-        let generation = group_of(&hub.mesh.roster(), sector).generation;
+    async fn send(
+        &mut self,
+        handle: &ConflictHandle,
+        sector: SectorId,
+    ) -> Result<(), ConflictError> {
+        let generation = group_of(&handle.mesh.roster(), sector).generation;
         // Wait until the new group runs here. Before that, the old group may still add records.
         let running = self
             .voter_state
@@ -141,7 +145,7 @@ impl Handover {
                 generation,
                 history: page.to_vec(),
             };
-            let logged = hub.ask_sector(sector, request).await?;
+            let logged = handle.ask_sector(sector, request).await?;
             let refused = page.iter().zip(logged).filter(|(_, is_logged)| !is_logged);
             unconfirmed.extend(refused.map(|(case, _)| case.clone()));
         }

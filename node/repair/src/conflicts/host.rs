@@ -15,7 +15,7 @@ impl ConflictHandle {
         challenge: &Challenge,
     ) -> Result<Vec<SignedChallengeResponse>, ConflictError> {
         let roster = self.mesh.roster();
-        let post = self.mesh.post();
+        let transport = self.mesh.post();
         let harness = self.arrival.harness();
 
         let named = challenge
@@ -25,10 +25,10 @@ impl ConflictHandle {
             .filter_map(|agent| roster.agents.get(agent));
 
         // Only a voter of an agent's sector may challenge it.
-        let meant = named.filter(|agent| {
-            agent.node == post.me() && voters(&roster, agent.cluster.sector).contains(&from)
+        let allowed = named.filter(|agent| {
+            agent.node == transport.me() && voters(&roster, agent.cluster.sector).contains(&from)
         });
-        let agents: Vec<AgentId> = meant.map(|agent| agent.id).collect();
+        let agents: Vec<AgentId> = allowed.map(|agent| agent.id).collect();
 
         if challenge.reloads && !agents.is_empty() {
             self.arrival
@@ -37,8 +37,8 @@ impl ConflictHandle {
         }
 
         let input = challenge.input;
-        let context = self.arrival.context_hash(post.context());
-        let testify = |agent| {
+        let context = self.arrival.context_hash(transport.context());
+        let sign_response = |agent| {
             let digest = harness.distort(agent, Fault::WrongOutput, Hash::of(input.as_bytes()));
             let context = harness.distort(agent, Fault::WrongContext, context);
             ChallengeResponse {
@@ -47,8 +47,8 @@ impl ConflictHandle {
                 digest,
                 context,
             }
-            .sign(post.context(), &post.key())
+            .sign(transport.context(), &transport.key())
         };
-        Ok(agents.into_iter().map(testify).collect())
+        Ok(agents.into_iter().map(sign_response).collect())
     }
 }

@@ -29,7 +29,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Reads and writes the conflict log of a sector that this node coordinates.
 pub(super) struct LogWriter<'a> {
-    hub: &'a ConflictHandle,
+    handle: &'a ConflictHandle,
     sector: SectorId,
     voter_state: SharedVoterState,
 }
@@ -43,7 +43,7 @@ impl ConflictHandle {
             .state(sector)
             .filter(|voter_state| voter_state.lock().coordinator.term().is_some());
         Ok(LogWriter {
-            hub: self,
+            handle: self,
             sector,
             voter_state: voter_state.ok_or(ConflictError::NoCoordinator(sector))?,
         })
@@ -76,7 +76,10 @@ impl ConflictHandle {
                 ConflictRequest::Report { sector, suspicions } => {
                     let span = tracing::debug_span!("sector", id = %sector);
                     let writer = self.log_writer(sector)?;
-                    writer.take(from, suspicions).instrument(span).await?;
+                    writer
+                        .handle_report(from, suspicions)
+                        .instrument(span)
+                        .await?;
                     Report::answer(&Ok(()))
                 }
                 ConflictRequest::List { sector, filter } => {
@@ -102,7 +105,7 @@ impl ConflictHandle {
                     let writer = self.log_writer(sector)?;
                     writer.inherit(from, generation, &history).await?;
                     let logged =
-                        writer.read(|log| history.iter().map(|it| log.covers(it)).collect());
+                        writer.read(|log| history.iter().map(|case| log.covers(case)).collect());
                     Inherit::answer(&Ok(logged))
                 }
                 ConflictRequest::Reload { sector, agent } => {
@@ -124,7 +127,7 @@ impl ConflictHandle {
 }
 
 impl LogWriter<'_> {
-    async fn take(
+    async fn handle_report(
         &self,
         reporter: NodeId,
         mut suspicions: Vec<Suspicion>,
@@ -136,28 +139,33 @@ impl LogWriter<'_> {
             suspicion.work.is_none() || !self.read(|log| log.has_run(&suspicion.observation))
         });
 
-        let mut conflicts = Box::pin(
-            self.hub
-                .verify_suspicions(self.sector, reporter, suspicions),
-        )
+        let mut conflicts = Box::pin(self.handle.verify_suspicions(
+            self.sector,
+            reporter,
+            suspicions,
+        ))
         .await?;
         if conflicts.is_empty() {
             return Ok(());
         }
 
         let _turn = self.voter_state.turn().await;
-        let mut intake = self.read(|log| Intake::new(log, self.hub.now()));
+        let mut intake = self.read(|log| Intake::new(log, self.handle.now()));
         conflicts.retain(|conflict| {
             let Err(refusal) = intake.admit(conflict) else { return true };
             tracing::debug!(%reporter, agent = %conflict.agent, reason = ?refusal, "did not record a conflict");
             match refusal {
-                IntakeRefusal::Known => self.hub.count_drop("conflict-known"),
-                IntakeRefusal::OverBudget => self.hub.count_drop("conflict-over-budget"),
+                IntakeRefusal::Known => self.handle.count_drop("conflict-known"),
+                IntakeRefusal::OverBudget => self.handle.count_drop("conflict-over-budget"),
             }
             false
         });
 
-        let Some(worst) = conflicts.iter().max_by_key(|it| it.severity()).cloned() else {
+        let Some(worst) = conflicts
+            .iter()
+            .max_by_key(|conflict| conflict.severity())
+            .cloned()
+        else {
             return Ok(());
         };
         let reason = format!(
@@ -167,7 +175,7 @@ impl LogWriter<'_> {
         );
         self.commit(SectorEntry::Conflicts(conflicts)).await?;
 
-        let journal = self.hub.mesh.journal();
+        let journal = self.handle.mesh.journal();
         let subject = Scope::Agent(worst.agent);
         match worst.ruling() {
             Some((ConflictDecision::Dismissed, _)) => {
@@ -190,7 +198,7 @@ impl LogWriter<'_> {
         generation: u32,
         history: &[Case],
     ) -> Result<(), ConflictError> {
-        let roster = self.hub.mesh.roster();
+        let roster = self.handle.mesh.roster();
         let sector = self.sector;
         let is_successor = generation > 0 && generation == group_of(&roster, sector).generation;
         if !is_successor || !voters(&roster, sector).contains(&from) {
@@ -210,7 +218,7 @@ impl LogWriter<'_> {
         });
 
         if !self.is_trusted(from)? {
-            let mut tallies = self.hub.tallies.lock();
+            let mut tallies = self.handle.tallies.lock();
             records =
                 tallies
                     .entry(sector)
@@ -225,18 +233,18 @@ impl LogWriter<'_> {
         }
     }
 
-    /// Returns whether `node` can decide conflicts anyway, as the coordinator or as an operator of
-    /// a private mesh.
+    /// Returns whether `node` is the coordinator or an operator of a private mesh. Both can already
+    /// decide conflicts, so their records need no confirmation.
     fn is_trusted(&self, node: NodeId) -> Result<bool, ConflictError> {
-        Ok(node == self.hub.mesh.me() || self.hub.is_operator(node)?)
+        Ok(node == self.handle.mesh.me() || self.handle.is_operator(node)?)
     }
 
     async fn resolve(&self, signed: SignedCommand<ResolveCommand>) -> Result<Case, ConflictError> {
-        let ledger = &self.hub.ledger;
+        let ledger = &self.handle.ledger;
         let id = signed.order.conflict;
         let operators = ledger.obeyed_operators().map_err(ConflictError::refused)?;
         signed
-            .check(&ledger.context(), &operators.keys, self.hub.now())
+            .check(&ledger.context(), &operators.keys, self.handle.now())
             .map_err(ConflictError::refused)?;
         if id.sector != self.sector {
             return Err(ConflictError::NoConflict(id));
@@ -256,7 +264,7 @@ impl LogWriter<'_> {
             .await?;
 
         let case = self.case(id.number)?;
-        self.hub.mesh.journal().info(
+        self.handle.mesh.journal().info(
             ChangeKind::Conflict,
             Scope::Agent(case.conflict.agent),
             case.state(),
@@ -268,39 +276,39 @@ impl LogWriter<'_> {
     /// Requests a context reload from each agent quarantined for a wrong context hash. Releases an
     /// agent if its hash then matches. `only` restricts this to one agent.
     pub(super) async fn reload(&self, only: Option<AgentId>) -> Result<(), ConflictError> {
-        let is_meant = |case: &&Case| {
+        let is_reloadable = |case: &&Case| {
             case.quarantines()
                 && case.conflict.observation.kind() == ConflictKind::ContextDivergence
                 && only.is_none_or(|agent| agent == case.conflict.agent)
         };
-        let mut held: Vec<(u64, AgentId)> = self.read(|log| {
+        let mut quarantined: Vec<(u64, AgentId)> = self.read(|log| {
             log.cases()
-                .filter(is_meant)
+                .filter(is_reloadable)
                 .map(|case| (case.number, case.conflict.agent))
                 .collect()
         });
-        if held.is_empty() {
+        if quarantined.is_empty() {
             return Ok(());
         }
 
-        let intake = self.read(|log| Intake::new(log, self.hub.now()));
-        held.retain(|(_, agent)| intake.may_reload(*agent));
+        let intake = self.read(|log| Intake::new(log, self.handle.now()));
+        quarantined.retain(|(_, agent)| intake.may_reload(*agent));
         let answers = self
-            .hub
-            .challenge(held.iter().map(|(_, agent)| *agent).collect(), true)
+            .handle
+            .challenge(quarantined.iter().map(|(_, agent)| *agent).collect(), true)
             .await;
 
         let expected = self
-            .hub
+            .handle
             .arrival
-            .context_hash(self.hub.mesh.post().context());
-        held.retain(|(_, agent)| {
+            .context_hash(self.handle.mesh.post().context());
+        quarantined.retain(|(_, agent)| {
             answers
                 .get(agent)
                 .is_some_and(|answer| answer.response.context == expected)
         });
 
-        let cases = held.into_iter().map(|(number, _)| number).collect();
+        let cases = quarantined.into_iter().map(|(number, _)| number).collect();
         self.release(cases, Rule::Reload).await
     }
 
@@ -311,7 +319,7 @@ impl LogWriter<'_> {
         agent: AgentId,
         set: AgentName,
     ) -> Result<(), ConflictError> {
-        if !self.hub.is_operator(from)? {
+        if !self.handle.is_operator(from)? {
             return Err(ConflictError::Refused(format!(
                 "node {from} is not an operator, so its checks end no quarantine"
             )));
@@ -333,7 +341,7 @@ impl LogWriter<'_> {
             return Ok(());
         }
         let release = Resolution {
-            at: self.hub.now(),
+            at: self.handle.now(),
             decision: ConflictDecision::Released,
             by: Decider::Rule(rule),
         };
@@ -349,16 +357,16 @@ impl LogWriter<'_> {
     async fn commit(&self, entry: SectorEntry) -> Result<(), ConflictError> {
         let failed = || ConflictError::NoCoordinator(self.sector);
         let group = self
-            .hub
+            .handle
             .groups
-            .get(group_of(&self.hub.mesh.roster(), self.sector))
+            .get(group_of(&self.handle.mesh.roster(), self.sector))
             .ok_or_else(failed)?;
-        let proposed = tokio::time::timeout(COMMIT_TIMEOUT, group.propose(entry.encode())).await;
-        proposed
-            .ok()
-            .and_then(Result::ok)
-            .map(drop)
-            .ok_or_else(failed)
+        match tokio::time::timeout(COMMIT_TIMEOUT, group.propose(entry.encode())).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) => tracing::debug!(%error, "conflict log proposal failed"),
+            Err(_) => tracing::debug!("conflict log proposal was not committed in time"),
+        }
+        Err(failed())
     }
 
     fn case(&self, number: u64) -> Result<Case, ConflictError> {

@@ -38,9 +38,9 @@ impl ConflictHandle {
     }
 
     async fn report_to(&self, sector: SectorId, kind: ReportKind, suspicions: Vec<Suspicion>) {
-        let mut is_heard = true;
+        let mut is_delivered = true;
         for batch in suspicions.chunks(kind.max_suspicions()) {
-            if is_heard
+            if is_delivered
                 && let Err(error) = self
                     .ask_sector(
                         sector,
@@ -55,9 +55,9 @@ impl ConflictHandle {
                     reason = error.excerpt(),
                     "cannot report suspicions; will retry"
                 );
-                is_heard = false;
+                is_delivered = false;
             }
-            if !is_heard {
+            if !is_delivered {
                 for suspicion in batch {
                     self.arrival.suspect(suspicion.clone());
                 }

@@ -44,7 +44,7 @@ pub fn start(
     stop: &CancellationToken,
 ) -> Result<ConflictHandle, AcceptError> {
     let inbox = mesh.post().control().accept(lanes::CONFLICT)?;
-    let hub = ConflictHandle {
+    let handle = ConflictHandle {
         ledger: ledger.clone(),
         groups: groups.clone(),
         mesh: mesh.clone(),
@@ -55,21 +55,21 @@ pub fn start(
     };
     spawn_restarted(
         "conflicts",
-        (hub.clone(), dir, inbox, stop.clone()),
-        |(hub, dir, inbox, stop)| Box::pin(run(hub, dir, inbox, stop)),
+        (handle.clone(), dir, inbox, stop.clone()),
+        |(handle, dir, inbox, stop)| Box::pin(run(handle, dir, inbox, stop)),
     );
-    Ok(hub)
+    Ok(handle)
 }
 
-async fn run(hub: &ConflictHandle, dir: &Path, inbox: &mut Inbox, stop: &CancellationToken) {
+async fn run(handle: &ConflictHandle, dir: &Path, inbox: &mut Inbox, stop: &CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
-        () = serve(hub, inbox) => {}
-        () = every(POLL_INTERVAL, || hub.report(ReportKind::Batch)) => {}
-        () = every(POLL_INTERVAL, || hub.report(ReportKind::Task)) => {}
-        () = review(hub) => {}
-        () = follow(hub) => {}
-        () = handover::run(hub, dir) => {}
+        () = serve(handle, inbox) => {}
+        () = every(POLL_INTERVAL, || handle.report(ReportKind::Batch)) => {}
+        () = every(POLL_INTERVAL, || handle.report(ReportKind::Task)) => {}
+        () = review(handle) => {}
+        () = follow(handle) => {}
+        () = handover::run(handle, dir) => {}
     }
 }
 
@@ -80,9 +80,9 @@ async fn every<F: Future<Output = ()>>(period: Duration, work: impl Fn() -> F) {
     }
 }
 
-async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
-    while let Some(mut inbound) = hub.ledger.recv_from_members(inbox).await {
-        let Some(request) = hub.mesh.post().decode_inbound(&mut inbound) else {
+async fn serve(handle: &ConflictHandle, inbox: &mut Inbox) {
+    while let Some(mut inbound) = handle.ledger.recv_from_members(inbox).await {
+        let Some(request) = handle.mesh.post().decode_inbound(&mut inbound) else {
             continue;
         };
 
@@ -102,18 +102,18 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
         };
 
         let span = tracing::debug_span!("peer", %peer);
-        let reason = match (admitted, request, hub.mesh.roster().node_of(&peer)) {
+        let reason = match (admitted, request, handle.mesh.roster().node_of(&peer)) {
             (Err(over), ..) => over.to_string(),
             (_, Err(error), _) => error.to_string(),
             (.., None) => "the requesting node is not registered in this node's ledger".to_owned(),
             (Ok(pass), Ok(request), Some(from)) => {
-                let hub = hub.clone();
+                let handle = handle.clone();
                 let respond = async move {
-                    let answer = hub.answer(from, request).await.unwrap_or_else(|error| {
+                    let answer = handle.answer(from, request).await.unwrap_or_else(|error| {
                         tracing::debug!(node = %from, reason = error.excerpt(), "refused a conflict request");
                         encode(&Err::<(), _>(error))
                     });
-                    hub.mesh.post().reply(reply, answer);
+                    handle.mesh.post().reply(reply, answer);
                     drop(pass);
                 };
                 spawn("conflict", respond.instrument(span));
@@ -128,27 +128,27 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
 
 /// Periodically checks the sectors that this node coordinates for agents whose context has diverged
 /// or recovered.
-async fn review(hub: &ConflictHandle) {
+async fn review(handle: &ConflictHandle) {
     let mut watches: BTreeMap<SectorId, ContextWatch> = BTreeMap::new();
     loop {
         shared_tick::sleep(REVIEW_EVERY).await;
 
-        let mesh = &hub.mesh;
-        let coordinated = hub.mesh.sectors().voter_groups().coordinated();
+        let mesh = &handle.mesh;
+        let coordinated = handle.mesh.sectors().voter_groups().coordinated();
         watches.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
             let view = mesh.sectors().registry().view(sector);
-            let expected = hub.arrival.context_hash(mesh.post().context());
+            let expected = handle.arrival.context_hash(mesh.post().context());
             for suspicion in
                 watches
                     .entry(sector)
                     .or_default()
                     .look(&view, mesh.me(), expected, mesh.now())
             {
-                hub.arrival.suspect(suspicion);
+                handle.arrival.suspect(suspicion);
             }
 
-            if let Ok(log_writer) = hub.log_writer(sector)
+            if let Ok(log_writer) = handle.log_writer(sector)
                 && let Err(error) = log_writer.reload(None).await
             {
                 tracing::debug!(%error, %sector, "context reload failed; agents stay quarantined");
@@ -158,18 +158,22 @@ async fn review(hub: &ConflictHandle) {
 }
 
 /// Passes the quarantine set to event delivery and records changes in the event log.
-async fn follow(hub: &ConflictHandle) {
-    let journal = hub.mesh.journal();
+async fn follow(handle: &ConflictHandle) {
+    let journal = handle.mesh.journal();
     let mut urgent = 0;
     loop {
-        let held = hub.mesh.sectors().registry().quarantined();
-        let counts = hub.counts();
+        let quarantined = handle.mesh.sectors().registry().quarantined();
+        let counts = handle.counts();
 
-        let before = hub.arrival.set_quarantined(&held);
-        if let Some((subject, reason)) = change(&held, &before, "a conflict was upheld") {
+        let before = handle.arrival.set_quarantined(&quarantined);
+        if let Some((subject, reason)) =
+            describe_difference(&quarantined, &before, "a conflict was upheld")
+        {
             journal.warn(ChangeKind::Quarantine, subject, "quarantined", reason);
         }
-        if let Some((subject, reason)) = change(&before, &held, "the conflict was closed") {
+        if let Some((subject, reason)) =
+            describe_difference(&before, &quarantined, "the conflict was closed")
+        {
             journal.info(ChangeKind::Quarantine, subject, "released", reason);
         }
 
@@ -181,7 +185,8 @@ async fn follow(hub: &ConflictHandle) {
             journal.warn(ChangeKind::Conflict, Scope::Global, "urgent", reason);
         }
 
-        hub.mesh
+        handle
+            .mesh
             .post()
             .metrics()
             .set_conflicts(counts.open, counts.urgent, counts.quarantined);
@@ -190,7 +195,7 @@ async fn follow(hub: &ConflictHandle) {
 }
 
 /// Builds a single event log entry for all agents that are in `these` but not in `those`.
-fn change(
+fn describe_difference(
     these: &BTreeSet<AgentId>,
     those: &BTreeSet<AgentId>,
     why: &str,

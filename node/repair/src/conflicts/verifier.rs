@@ -31,25 +31,25 @@ impl ConflictHandle {
         reporter: NodeId,
         mut suspicions: Vec<Suspicion>,
     ) -> Result<Vec<Conflict>, ConflictError> {
-        let told = suspicions.len();
+        let reported_count = suspicions.len();
         suspicions.retain(|suspicion| {
             suspicion.is_coherent() && self.is_founded(sector, reporter, suspicion)
         });
-        self.mesh
-            .post()
-            .metrics()
-            .count_drops("conflict-unfounded", (told - suspicions.len()) as u64);
-        if suspicions.len() < told {
-            tracing::debug!(%reporter, reported = told, kept = suspicions.len(), "dropped unfounded suspicions");
+        self.mesh.post().metrics().count_drops(
+            "conflict-unfounded",
+            (reported_count - suspicions.len()) as u64,
+        );
+        if suspicions.len() < reported_count {
+            tracing::debug!(%reporter, reported = reported_count, kept = suspicions.len(), "dropped unfounded suspicions");
         }
 
         // Challenge the agents that are accused of a wrong digest or context.
-        let is_asked = |it: &Observation| {
+        let needs_challenge = |it: &Observation| {
             matches!(it, Observation::Digest { .. } | Observation::Context { .. })
         };
         let asked = suspicions
             .iter()
-            .filter(|it| is_asked(&it.observation))
+            .filter(|it| needs_challenge(&it.observation))
             .map(|it| it.agent)
             .collect();
         let answers = self.challenge(asked, false).await;
@@ -98,7 +98,7 @@ impl ConflictHandle {
     /// Returns whether `reporter` is in a position to have made this observation.
     fn is_founded(&self, sector: SectorId, reporter: NodeId, suspicion: &Suspicion) -> bool {
         let roster = self.mesh.roster();
-        let post = self.mesh.post();
+        let transport = self.mesh.post();
         let Some(agent) = roster
             .agents
             .get(&suspicion.agent)
@@ -114,15 +114,16 @@ impl ConflictHandle {
         match &suspicion.observation {
             Observation::Digest { .. } => leads,
             Observation::Context { expected, .. } => {
-                reporter == post.me() && *expected == self.arrival.context_hash(post.context())
+                reporter == transport.me()
+                    && *expected == self.arrival.context_hash(transport.context())
             }
             Observation::Failure { .. } => reporter == agent.node,
             Observation::WorseScore { .. } | Observation::NoAnswers { .. } => {
                 self.is_operator(reporter) == Ok(true)
             }
-            Observation::Repeat { receipt, .. } | Observation::Output { receipt, .. } => post
+            Observation::Repeat { receipt, .. } | Observation::Output { receipt, .. } => transport
                 .host_key(agent.node)
-                .is_some_and(|key| receipt.is_signed_by_host(&key, post.context())),
+                .is_some_and(|key| receipt.is_signed_by_host(&key, transport.context())),
         }
     }
 
@@ -169,22 +170,26 @@ impl ConflictHandle {
         host: NodeId,
         challenge: Challenge,
     ) -> Vec<SignedChallengeResponse> {
-        let post = self.mesh.post();
+        let transport = self.mesh.post();
         let answer = self.ask(host, challenge.clone()).await;
         if let Err(error) = &answer {
             tracing::debug!(node = %host, reason = error.excerpt(), "a host did not answer a challenge");
         }
 
-        let (Ok(answers), Some(key)) = (answer, post.host_key(host)) else {
+        let (Ok(answers), Some(key)) = (answer, transport.host_key(host)) else {
             return Vec::new();
         };
-        let counts = |signed: &SignedChallengeResponse| {
-            let said = &signed.response;
-            challenge.agents.contains(&said.agent)
-                && said.input == challenge.input
-                && signed.is_signed_by(&key, post.context())
+        let is_valid = |signed: &SignedChallengeResponse| {
+            let response = &signed.response;
+            challenge.agents.contains(&response.agent)
+                && response.input == challenge.input
+                && signed.is_signed_by(&key, transport.context())
         };
-        answers.into_iter().take(BATCH_MAX).filter(counts).collect()
+        answers
+            .into_iter()
+            .take(BATCH_MAX)
+            .filter(is_valid)
+            .collect()
     }
 
     async fn re_execute(&self, reporter: NodeId, work: Work) -> Result<Finding, ConflictError> {

@@ -92,18 +92,18 @@ impl Healer {
             };
 
             let admit = || {
-                let pass = inbound
+                let permit = inbound
                     .admit(&access::HEAL.quota)
                     .map_err(|over| over.to_string())?;
                 self.admit(&request)
                     .map_err(|refusal| refusal.to_string())?;
-                Ok::<_, String>((self.clone(), pass))
+                Ok::<_, String>((self.clone(), permit))
             };
 
             match admit() {
-                Ok((healer, pass)) => drop(supervise::spawn("heal-host", async move {
+                Ok((healer, permit)) => drop(supervise::spawn("heal-host", async move {
                     let steps = healer.repair_hosted(&request).await;
-                    drop(pass);
+                    drop(permit);
                     reply.send(Order::answer(&steps));
                 })),
                 Err(reason) => {

@@ -42,7 +42,7 @@ pub fn start(
     attached: &Attached,
     stop: &CancellationToken,
 ) -> Result<Healer, AcceptError> {
-    let post = mesh.post();
+    let transport = mesh.post();
     let folder = data.path().join(REPLICA_DIR);
     let replicator = Replicator {
         ledger: ledger.clone(),
@@ -51,9 +51,9 @@ pub fn start(
         replica_dir: folder.clone(),
     };
 
-    let roster = post.roster().clone();
-    let metrics = post.metrics().clone();
-    let held = ReplicaStore {
+    let roster = transport.roster().clone();
+    let metrics = transport.metrics().clone();
+    let replica_store = ReplicaStore {
         me: mesh.me(),
         folder,
         roster,
@@ -62,19 +62,23 @@ pub fn start(
     };
     let healer = Healer::new(replicator);
 
-    let copies = post.control().accept(lanes::CHECKPOINT)?;
-    let orders = post.control().accept(lanes::HEAL)?;
-    let kept = (healer.clone(), held, copies, orders, stop.clone());
-    spawn_restarted("heal", kept, |(healer, held, copies, orders, stop)| {
-        Box::pin(async {
-            tokio::select! {
-                () = stop.cancelled() => {}
-                () = healer.replicator.run() => {}
-                () = healer.watch_programs() => {}
-                () = held.serve(&healer.replicator.ledger, copies) => {}
-                () = healer.serve(orders) => {}
-            }
-        })
-    });
+    let copies = transport.control().accept(lanes::CHECKPOINT)?;
+    let orders = transport.control().accept(lanes::HEAL)?;
+    let state = (healer.clone(), replica_store, copies, orders, stop.clone());
+    spawn_restarted(
+        "heal",
+        state,
+        |(healer, replica_store, copies, orders, stop)| {
+            Box::pin(async {
+                tokio::select! {
+                    () = stop.cancelled() => {}
+                    () = healer.replicator.run() => {}
+                    () = healer.watch_programs() => {}
+                    () = replica_store.serve(&healer.replicator.ledger, copies) => {}
+                    () = healer.serve(orders) => {}
+                }
+            })
+        },
+    );
     Ok(healer)
 }

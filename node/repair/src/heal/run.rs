@@ -55,7 +55,7 @@ impl<'a> HealRun<'a> {
         let agents: Vec<_> = roster
             .agents
             .values()
-            .filter(|it| scope.covers(it.id, it.cluster))
+            .filter(|agent| scope.covers(agent.id, agent.cluster))
             .copied()
             .collect();
         if agents.is_empty() {
@@ -77,10 +77,10 @@ impl<'a> HealRun<'a> {
     /// ones before it.
     pub async fn run(mut self) -> HealReport {
         self.refresh().await;
-        self.hosts().await;
-        self.roles().await;
-        self.contexts().await;
-        self.breakers();
+        self.heal_hosts().await;
+        self.wait_for_roles().await;
+        self.reload_contexts().await;
+        self.check_breakers();
 
         if !self.request.is_dry() {
             for step in self
@@ -118,7 +118,7 @@ impl<'a> HealRun<'a> {
         self.mesh.refresh(|sector| sectors.contains(&sector)).await;
     }
 
-    async fn hosts(&mut self) {
+    async fn heal_hosts(&mut self) {
         let registry = self.mesh.registry();
         let now = self.mesh.now();
 
@@ -151,7 +151,7 @@ impl<'a> HealRun<'a> {
                 .count();
 
             // A refusal also shows that the host is running.
-            let is_there = matches!(
+            let is_running = matches!(
                 answer,
                 Ok(_)
                     | Err(RequestError::Refused { .. }
@@ -160,7 +160,7 @@ impl<'a> HealRun<'a> {
             );
             let (outcome, detail) = match &answer {
                 Ok(_) => (HealOutcome::Healthy, "answers".to_owned()),
-                Err(error) if is_there => (HealOutcome::Failed, one_line(&error.to_string())),
+                Err(error) if is_running => (HealOutcome::Failed, one_line(&error.to_string())),
                 Err(_) => (
                     HealOutcome::Failed,
                     format!(
@@ -170,7 +170,7 @@ impl<'a> HealRun<'a> {
                 ),
             };
 
-            self.answered.insert(host, is_there);
+            self.answered.insert(host, is_running);
             self.report.steps.push(HealStep::new(
                 HealAction::Probe,
                 format_args!("node:{host}"),
@@ -232,7 +232,7 @@ impl<'a> HealRun<'a> {
 
     /// Waits for vacant coordinator and cluster lead roles to be filled. Only the sector's Raft
     /// group can fill them.
-    async fn roles(&mut self) {
+    async fn wait_for_roles(&mut self) {
         let roles = self.role_scopes();
         let vacant: BTreeSet<Scope> = roles
             .iter()
@@ -291,7 +291,12 @@ impl<'a> HealRun<'a> {
     fn role_scopes(&self) -> BTreeSet<Scope> {
         self.agents
             .iter()
-            .flat_map(|it| [Scope::Sector(it.cluster.sector), Scope::Cluster(it.cluster)])
+            .flat_map(|agent| {
+                [
+                    Scope::Sector(agent.cluster.sector),
+                    Scope::Cluster(agent.cluster),
+                ]
+            })
             .collect()
     }
 
@@ -302,16 +307,18 @@ impl<'a> HealRun<'a> {
             .filter(|node| self.answered.get(node) != Some(&false))
     }
 
-    async fn contexts(&mut self) {
+    async fn reload_contexts(&mut self) {
         let registry = self.mesh.registry();
         let now = self.mesh.now();
-        let mut held: Vec<AgentId> = self.agents.iter().map(|agent| agent.id).collect();
-        held.retain(|agent| registry.state(*agent, now) == Some(AgentState::Quarantined));
-        self.report.unchecked += held.drain(held.len().min(CONTEXTS_MAX)..).count();
+        let mut quarantined: Vec<AgentId> = self.agents.iter().map(|agent| agent.id).collect();
+        quarantined.retain(|agent| registry.state(*agent, now) == Some(AgentState::Quarantined));
+        self.report.unchecked += quarantined
+            .drain(quarantined.len().min(CONTEXTS_MAX)..)
+            .count();
 
         // Reload in chunks, because a coordinator limits the concurrent requests from each node.
-        for some in held.chunks(16) {
-            let steps = join_all(some.iter().map(|agent| self.reload(*agent))).await;
+        for chunk in quarantined.chunks(16) {
+            let steps = join_all(chunk.iter().map(|agent| self.reload(*agent))).await;
             self.report.steps.extend(steps);
         }
     }
@@ -339,7 +346,7 @@ impl<'a> HealRun<'a> {
 
     /// Checks the circuit breakers that lie within the scope. Healing one agent does not close its
     /// sector's breaker.
-    fn breakers(&mut self) {
+    fn check_breakers(&mut self) {
         let target = self.request.scope();
         for breaker in self.mesh.health().report().breakers {
             let scope = breaker.scope;
@@ -350,8 +357,8 @@ impl<'a> HealRun<'a> {
             let hosts: BTreeSet<NodeId> = self
                 .agents
                 .iter()
-                .filter(|it| scope.covers(it.id, it.cluster))
-                .map(|it| it.node)
+                .filter(|agent| scope.covers(agent.id, agent.cluster))
+                .map(|agent| agent.node)
                 .collect();
             let probes: Vec<bool> = hosts
                 .iter()
@@ -374,10 +381,10 @@ fn sanitise_steps(steps: Vec<HealStep>, own: impl Iterator<Item = AgentId>) -> V
         [HealAction::Checkpoint, HealAction::Restart]
             .map(|it| (it, Scope::Agent(agent).to_string()))
     };
-    let mut untold: BTreeSet<_> = own.flat_map(topics).collect();
+    let mut allowed: BTreeSet<_> = own.flat_map(topics).collect();
     let steps = steps
         .into_iter()
-        .filter(|step| untold.remove(&(step.action, step.subject.clone())));
+        .filter(|step| allowed.remove(&(step.action, step.subject.clone())));
     steps
         .map(|step| HealStep {
             detail: one_line(&step.detail),
@@ -389,7 +396,7 @@ fn sanitise_steps(steps: Vec<HealStep>, own: impl Iterator<Item = AgentId>) -> V
 /// Decides whether a circuit breaker can be closed. `probes` records whether each queried host
 /// responded.
 fn reset(scope: Scope, is_manual: bool, probes: &[bool]) -> HealStep {
-    let there = probes.iter().filter(|is_there| **is_there).count();
+    let responding = probes.iter().filter(|is_there| **is_there).count();
     let asked = probes.len();
 
     let (outcome, detail) = if is_manual {
@@ -402,15 +409,15 @@ fn reset(scope: Scope, is_manual: bool, probes: &[bool]) -> HealStep {
             HealOutcome::Failed,
             format!("none of its hosts was probed; run `mesh30k doctor --fix {scope}`"),
         )
-    } else if there * 2 <= asked {
+    } else if responding * 2 <= asked {
         (
             HealOutcome::Failed,
-            format!("{there} of {asked} hosts respond; the breaker stays open"),
+            format!("{responding} of {asked} hosts respond; the breaker stays open"),
         )
     } else {
         (
             HealOutcome::Planned,
-            format!("{there} of {asked} hosts respond; close the breaker"),
+            format!("{responding} of {asked} hosts respond; close the breaker"),
         )
     };
     HealStep::new(HealAction::Reset, scope, outcome, detail)

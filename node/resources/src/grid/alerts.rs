@@ -52,7 +52,7 @@ struct Event {
     /// The level of the whole event, not that of its latest episode.
     alertlevel: String,
     name: String,
-    /// The end of the event so far. That of a flood can be a forecast.
+    /// The end of the event so far. For a flood, it can be a forecast.
     todate: String,
     datemodified: String,
     affectedcountries: Option<Vec<Country>>,
@@ -154,10 +154,12 @@ pub(crate) fn read_alerts(bytes: &[u8], now: TimeMs) -> Result<Vec<DisasterAlert
     Ok(alerts)
 }
 
-/// Returns the signals that an oracle must send, given the ends of its `own` signals on the ledger.
+/// Returns the signals that an oracle must send. `own` has the end times of the signals that it
+/// already has on the ledger.
 ///
-/// The result is empty once the ledger has them, so polls and restarts repeat nothing. A signal is
-/// never shortened or withdrawn, so a manual signal stays, and that of a downgraded event runs out.
+/// The result is empty once the ledger has all of them, so polls and restarts send no duplicates. A
+/// signal is never shortened or withdrawn: a manual signal stays, and the signal for a downgraded
+/// event simply expires.
 pub fn signals(
     now: TimeMs,
     alerts: &[DisasterAlert],

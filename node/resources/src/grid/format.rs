@@ -24,13 +24,13 @@ pub(crate) struct Intensities {
 }
 
 impl Intensities {
-    /// Adds the hours that `known` has from earlier documents, because one document covers only a
-    /// day. Then stores the result in `known`. Both keep [`HISTORY_MS`].
-    pub(crate) fn accumulate(&mut self, known: &mut BTreeMap<TimeMs, HourlyIntensity>) {
-        known.extend(self.history.iter().map(|past| (past.hour, *past)));
+    /// Merges this history with the hours in `stored`, because one document covers only a day.
+    /// Afterwards both hold the last [`HISTORY_MS`].
+    pub(crate) fn accumulate(&mut self, stored: &mut BTreeMap<TimeMs, HourlyIntensity>) {
+        stored.extend(self.history.iter().map(|past| (past.hour, *past)));
         let newest = self.history.last().map_or(self.latest.at, |last| last.hour);
-        known.retain(|hour, _| newest.since_ms(*hour) <= HISTORY_MS);
-        self.history = known.range(..=newest).map(|(_, past)| *past).collect();
+        stored.retain(|hour, _| newest.since_ms(*hour) <= HISTORY_MS);
+        self.history = stored.range(..=newest).map(|(_, past)| *past).collect();
     }
 }
 

@@ -34,14 +34,17 @@ impl GridHandle {
     /// Returns a fresh, plausible reading of this node's own grid, in mg/kWh. Never returns the
     /// ledger's value.
     pub fn live_mg_per_kwh(&self, now: TimeMs) -> Option<u64> {
-        self.own()?.feed().fresh(now).map(|it| it.latest.mg_per_kwh)
+        self.own()?
+            .feed()
+            .fresh(now)
+            .map(|data| data.latest.mg_per_kwh)
     }
 
     /// Returns up to two weeks of this node's own grid, oldest first. It is empty unless the feed
     /// is fresh.
     pub fn history(&self) -> Vec<HourlyIntensity> {
         self.own()
-            .and_then(|own| own.feed().fresh(wall()).map(|it| it.history.clone()))
+            .and_then(|own| own.feed().fresh(wall()).map(|data| data.history.clone()))
             .unwrap_or_default()
     }
 
@@ -66,7 +69,7 @@ impl GridHandle {
             IntensityFeed {
                 zone: *zone,
                 source: poller.source.redacted(),
-                reading: feed.fresh(now).map(|it| it.latest),
+                reading: feed.fresh(now).map(|data| data.latest),
                 error: feed.error(now).map(|error| error.to_string()),
                 failures: feed.failures,
             }
@@ -138,10 +141,10 @@ pub fn start(
     };
 
     let follow = |zone: Zone| {
-        let known = Mutex::new(BTreeMap::new());
+        let history = Mutex::new(BTreeMap::new());
         let parse = move |bytes: &[u8], now| {
             let mut intensities = read_intensities(bytes, zone, now)?;
-            intensities.accumulate(&mut known.lock());
+            intensities.accumulate(&mut history.lock());
             Ok((intensities.latest.at, intensities))
         };
         let source = Source::intensity(settings, zone);
@@ -190,8 +193,8 @@ pub fn start(
                 tracing::warn!(count, "{warning}");
             }
             gauge.set(count);
-            // The list has no time of its own. An outdated copy does no harm, because each alert
-            // has its own end.
+            // The list has no timestamp, so it always counts as fresh. An outdated list does no
+            // harm, because each alert has its own end time.
             Ok((now, alerts))
         };
         Some(shared.spawn(
@@ -216,6 +219,7 @@ pub fn start(
     })
 }
 
+/// Returns a warning for each current alert that names no country.
 fn unknown_places(alerts: &[DisasterAlert], now: TimeMs) -> Vec<String> {
     let warning = |DisasterAlert { name, kind, .. }: &DisasterAlert| {
         let advice = format!("if one is affected, run `mesh30k gov carbon signal COUNTRY {kind}`");

@@ -45,8 +45,8 @@ impl Source {
         };
         Self {
             location: template.replace("{zone}", zone.as_str()),
-            // The environment may hold the key for other programs, so a custom source gets only
-            // that of `key_file`.
+            // The environment may hold the key for other programs. Never send that key to a custom
+            // source, which gets a key only from `key_file`.
             key_file: Some(settings.key_file.clone()).filter(|path| is_default || !path.is_empty()),
             is_key_required: is_default,
             ..Self::disasters(settings)
@@ -166,8 +166,8 @@ impl Source {
         }
         let pem = read_file(&self.ca_file)?;
         let certificate = |item| {
-            if let Ok(PemItem::Certificate(it)) = item {
-                Some(it)
+            if let Ok(PemItem::Certificate(certificate)) = item {
+                Some(certificate)
             } else {
                 None
             }

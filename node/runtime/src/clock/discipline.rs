@@ -3,18 +3,19 @@
 
 use mesh30k_ledger::types::TimeMs;
 
-/// A smaller change of the system clock is an error of measurement.
+/// A change of the system clock below this size is treated as measurement noise.
 const NOISE_US: u64 = 1_000;
 /// Clocks that differ by at most this much agree.
 const AGREEMENT_US: u64 = 1_000_000;
-/// Time for which a step of the system clock must last. A step forward expires deadlines, so it
-/// must last longer.
+/// How long a forward step of the system clock must persist before it is accepted. This is longer
+/// than for a backward step, because a forward step expires deadlines.
 const FORWARD_DEBOUNCE_MS: u64 = 30_000;
 const BACKWARD_DEBOUNCE_MS: u64 = 15_000;
-/// A larger step is a jump. A step back delays every timer by its size, so a jump back needs a
-/// restart.
+/// A step above this size counts as a jump. A backward step delays every timer by its size, so a
+/// backward jump needs a restart.
 const STEP_MAX_US: u64 = 30_000_000;
-/// Time after a start or a jump in which a wrong clock can be corrected before it deletes anything.
+/// How long deletion by age is suspended after a start or a jump, so that a wrong clock can be
+/// corrected first.
 const SETTLING_MS: u64 = 3_600_000;
 
 /// A request to restart the process, because its timers and caches hold times that are now far in
@@ -33,7 +34,7 @@ pub(super) struct Discipline {
     /// The offset of the node clock.
     pub(super) offset_us: i64,
     pub(super) restart: Option<Restart>,
-    /// The offset of the system clock, without a step that has yet to last.
+    /// The offset of the system clock, ignoring a step that is still being debounced.
     debounced_us: i64,
     deviating_since: Option<TimeMs>,
     follows_mesh: bool,

@@ -51,7 +51,7 @@ impl DiskState {
 pub struct DiskWatch {
     limits: DiskLimits,
     state: DiskState,
-    told: Option<TimeMs>,
+    last_logged_at: Option<TimeMs>,
 }
 
 impl DiskWatch {
@@ -60,7 +60,7 @@ impl DiskWatch {
         Self {
             limits,
             state,
-            told: None,
+            last_logged_at: None,
         }
     }
 
@@ -85,11 +85,11 @@ impl DiskWatch {
         };
 
         let is_due = self
-            .told
-            .is_none_or(|told| now.0.saturating_sub(told.0) >= REMIND_MS);
+            .last_logged_at
+            .is_none_or(|at| now.0.saturating_sub(at.0) >= REMIND_MS);
         let should_log = self.state != before || (self.state == DiskState::ReadOnly && is_due);
         if should_log {
-            self.told = Some(now);
+            self.last_logged_at = Some(now);
         }
         should_log
     }

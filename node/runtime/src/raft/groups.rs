@@ -89,7 +89,7 @@ impl ProcessGroups {
 fn check_by_ledger(roster: SharedRoster) -> PeerCheck {
     Arc::new(
         move |node, store| match roster.load().nodes.get(&NodeId(node)) {
-            Some(known) if StoreId::from(known.record.store_id.0) == *store => Ok(()),
+            Some(entry) if StoreId::from(entry.record.store_id.0) == *store => Ok(()),
             Some(_) => Err(PeerRejected::WrongStore { member: node }),
             None => Err(PeerRejected::Unregistered { member: node }),
         },

@@ -30,10 +30,10 @@ pub(super) struct Reassembly {
 }
 
 struct Partial {
-    /// The hash of the whole request. It keeps out a late chunk of a cancelled transfer.
+    /// The hash of the whole request, used to reject a late chunk of a cancelled transfer.
     hash: Hash,
     bytes: Vec<u8>,
-    heard: TimeMs,
+    last_chunk_at: TimeMs,
 }
 
 /// The reason why a chunk was refused. The leader then starts again.
@@ -93,7 +93,7 @@ impl Reassembly {
                 Partial {
                     hash,
                     bytes: Vec::new(),
-                    heard: now,
+                    last_chunk_at: now,
                 },
             );
         }
@@ -109,7 +109,7 @@ impl Reassembly {
         }
 
         partial.bytes.extend_from_slice(bytes);
-        partial.heard = now;
+        partial.last_chunk_at = now;
         if *is_last == 0 {
             return Ok(None);
         }
@@ -123,7 +123,7 @@ impl Reassembly {
     /// Forgets the transfers that have ended or stalled.
     pub(super) fn expire(&mut self, now: TimeMs) {
         self.partial
-            .retain(|_, partial| now.since_ms(partial.heard) < SILENCE_MAX_MS);
+            .retain(|_, partial| now.since_ms(partial.last_chunk_at) < SILENCE_MAX_MS);
         self.installing
             .retain(|_, request| request.strong_count() > 0);
     }

@@ -180,7 +180,7 @@ async fn answer(
         return;
     }
 
-    // The group checks its sender too, but only after this node has buffered the whole snapshot.
+    // Check the sender before buffering. The group checks it only once the snapshot is complete.
     let added = if groups.get(group).is_some() && is_voter(roster, from, group) {
         locked(snapshots).add((from, group), request, monotonic())
     } else {

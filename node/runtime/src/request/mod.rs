@@ -4,8 +4,8 @@
 //! then has its lane, its answer and its limits. A client uses [`call`]. A server reads the table's
 //! enum with [`crate::inbound::decode`], and replies with [`Request::answer`].
 //!
-//! A table says only how long the peer may work. [`Control::request`] adds the network's share from
-//! the measured round trip and from progress, and logs each failure.
+//! A table's timeout covers only the peer's processing time. [`Control::request`] adds time for the
+//! network, based on the measured round trip and on transfer progress, and logs each failure.
 
 mod table;
 

@@ -1,5 +1,5 @@
-//! The permanent connections of a public network. Both ends of a connection compute it from the
-//! roster.
+//! The permanent connections of a public network. Each node derives its connections from the
+//! roster, so both ends agree on them.
 
 use std::collections::BTreeSet;
 

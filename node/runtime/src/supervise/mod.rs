@@ -82,17 +82,17 @@ where
 /// Spawns a task that restarts with backoff after a panic. `begin` creates the future for each run.
 /// The task ends when a run returns normally.
 ///
-/// `begin` borrows `kept`, which survives restarts. Use it for state such as a channel receiver.
+/// `begin` borrows `state`, which survives restarts. Use it for a channel receiver, for example.
 pub fn spawn_restarted<S: Send + 'static>(
     name: &'static str,
-    mut kept: S,
+    mut state: S,
     mut begin: impl for<'a> FnMut(&'a mut S) -> BoxFuture<'a, ()> + Send + 'static,
 ) -> JoinHandle<()> {
     let task = Running::new(name, OnPanic::Restart);
     let restarts = async move {
         let mut backoff = RestartDelay::default();
         loop {
-            let run = Named::running(task.clone(), async { begin(&mut kept).await }.boxed());
+            let run = Named::running(task.clone(), async { begin(&mut state).await }.boxed());
             if AssertUnwindSafe(run).catch_unwind().await.is_ok() {
                 return;
             }

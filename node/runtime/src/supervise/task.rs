@@ -110,15 +110,15 @@ pub fn names() -> Vec<&'static str> {
 /// Injects a panic into the oldest loop or thread with this name, waking it if necessary. Returns
 /// false if there is none.
 pub fn inject_panic(name: &str) -> bool {
-    let found = running()
+    let target = running()
         .iter()
         .filter_map(Weak::upgrade)
         .find(|task| task.label.name == name);
-    if let Some(task) = &found {
+    if let Some(task) = &target {
         task.is_to_panic.store(true, Ordering::Release);
         task.waker.wake();
     }
-    found.is_some()
+    target.is_some()
 }
 
 pin_project! {

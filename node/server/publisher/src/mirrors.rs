@@ -95,7 +95,8 @@ pub fn url_of(address: &str) -> Option<String> {
 /// Downloads a network file with a short timeout, and without verifying it.
 pub fn download(url: &str) -> Result<NetworkFile> {
     let bytes = fetch(url, NetworkFile::BYTES_MAX, FETCH_TIMEOUT)?;
-    // Counting refuses the reserved key, which could overflow the stack of the parser.
+    // `count_values` rejects serde_json's reserved key, which could overflow the stack of the
+    // parser.
     count_values(&bytes)?;
     Ok(NetworkFile::parse(&String::from_utf8(bytes)?)?)
 }

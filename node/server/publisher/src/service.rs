@@ -40,11 +40,11 @@ use super::seat_token::SeatToken;
 
 /// The configuration key of the public port.
 pub const PUBLISH_KEY: &str = "network.publish";
-/// Interval between two looks at the new proposals.
+/// Interval between checks for new proposals.
 const TICK: Duration = Duration::from_secs(1);
 /// Interval at which a node of a test network checks whether it has become a validator.
 const SEAT_POLL: Duration = Duration::from_secs(5);
-/// Interval between two versions of the page. Each one asks all nodes for their state.
+/// Interval between updates of the page. Each update asks all nodes for their state.
 const REFRESH_MS: u64 = 60_000;
 /// Maximum number of proposals to read in one tick. After a start, this many of the newest are read
 /// again.
@@ -285,7 +285,8 @@ impl Publisher {
         }
 
         let status = self.client.status()?;
-        // After an outage, this failure repeats the attempt until the first new block is final.
+        // Do not renew from a stale block. After an outage, this error causes retries until the
+        // first new block is final.
         let age_ms = status.clock.0.abs_diff(status.final_time.0);
         ensure!(
             age_ms < PERIOD_MS,
@@ -411,7 +412,8 @@ impl Publisher {
             return Ok(());
         };
 
-        // Otherwise a token could replace the key of another validator.
+        // Only the node's own account may apply. Otherwise a token could replace the key of another
+        // validator.
         if row.proposer != Some(self.client.node_account(node)?) {
             return Ok(());
         }

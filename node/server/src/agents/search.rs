@@ -74,8 +74,8 @@ pub(crate) async fn agents(
     }))
 }
 
-/// Sorts agents by their hosts' bonds, and keeps the order of equals. Advertising a low price costs
-/// nothing, so free agents must not push the others out of the list.
+/// Sorts agents by their hosts' bonds, largest first. The sort is stable. Advertising a low price
+/// costs nothing, so free agents must not push the others out of the list.
 fn bonded_first(state: &ApiState, rows: Vec<FoundRow>) -> Result<Vec<FoundRow>, StateError> {
     let mut bonded = Vec::new();
     for row in rows {

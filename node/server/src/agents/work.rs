@@ -58,7 +58,7 @@ async fn next(
         .attached
         .next(token(&headers), wait.duration())
         .await?;
-    // Programs read the system clock.
+    // Convert the deadline to the system clock, because that is the clock that programs read.
     if let Some(deadline) = call.as_mut().and_then(|call| call.offer.deadline.as_mut()) {
         deadline.0 = deadline.0.saturating_add_signed(system_ahead_us() / 1_000);
     }
@@ -225,14 +225,14 @@ async fn save_state(
         )));
     }
 
-    let kept = spawn_blocking("agent-state", move || {
+    let saved = spawn_blocking("agent-state", move || {
         attached.save_state(agent, lease, request.state)
     })
     .await;
-    let is_kept = kept
+    let is_saved = saved
         .map_err(|_| ApiError::broken())?
         .map_err(|error| ApiError::internal(&error))?;
-    if !is_kept {
+    if !is_saved {
         return Err(WorkError::NoLease.into());
     }
     Ok(Json(Accepted {}))
@@ -244,8 +244,8 @@ async fn supervise(
     Body(SuperviseRequest { ended, log }): Body<SuperviseRequest>,
 ) -> Result<Json<SuperviseAnswer>, ApiError> {
     let member = state.member()?;
-    if let Some(how) = &ended {
-        let reason = format!("the agent's program exited ({how}) and is being restarted");
+    if let Some(exit) = &ended {
+        let reason = format!("the agent's program exited ({exit}) and is being restarted");
         member
             .mesh
             .journal()

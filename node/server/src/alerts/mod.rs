@@ -110,7 +110,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
         alert_inputs
             .not_ready
             .iter()
-            .map(|complaint| reported_alert(complaint, true)),
+            .map(|problem| reported_alert(problem, true)),
     );
     all.extend(status.registration_failure.as_deref().map(|failure| {
         Wait.of(Kind::NotReady, failure)
@@ -125,7 +125,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
 
     // Report an outage once, not once per sector.
     if alert_inputs.outage.is_self_reported_down {
-        all.push(unheard());
+        all.push(self_reported_down());
     }
     all.extend(outage(&alert_inputs.outage));
     all.extend(
@@ -144,7 +144,8 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
     );
     all.extend(status.freezes.iter().map(|freeze| frozen(freeze, now)));
 
-    // Volunteers that leave together open breakers, and nobody else can bring them back.
+    // In an open network, list only manual breakers. Automatic ones open whenever volunteers leave
+    // together, and the operator cannot fix that.
     let breakers = status
         .health
         .breakers
@@ -181,13 +182,13 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
 
     all.sort_by_key(|alert| (alert.severity, alert.kind));
     all.chunk_by(|a, b| (a.severity, a.kind) == (b.severity, b.kind))
-        .flat_map(bounded)
+        .flat_map(limit_group)
         .map(punctuated)
         .collect()
 }
 
-/// A node whose disk is slow seems to lose its peers and its blocks. So the disk takes the severity
-/// of those alerts, which sorts it before them.
+/// Returns the alert for a slow disk. A slow disk also causes alerts about lost peers and missing
+/// blocks. This alert takes the highest severity among those, so that it is listed before them.
 fn slow_disk(message: &str, others: &[Finding]) -> Finding {
     let symptoms = [Kind::Down, Kind::Paused, Kind::Unreachable, Kind::Behind];
     let severity = others
@@ -214,21 +215,22 @@ fn punctuated(alert: Finding) -> Finding {
     }
 }
 
-fn bounded(alike: &[Finding]) -> impl Iterator<Item = Finding> {
+/// Returns the first [`ALERTS_PER_KIND_MAX`] alerts of a group, plus one that counts the rest.
+fn limit_group(group: &[Finding]) -> impl Iterator<Item = Finding> {
     let more = |next: &Finding| {
         next.severity.of(
             next.kind,
             format!(
                 "and {} more similar alerts",
-                alike.len() - ALERTS_PER_KIND_MAX
+                group.len() - ALERTS_PER_KIND_MAX
             ),
         )
     };
-    alike
+    group
         .iter()
         .take(ALERTS_PER_KIND_MAX)
         .cloned()
-        .chain(alike.get(ALERTS_PER_KIND_MAX).map(more))
+        .chain(group.get(ALERTS_PER_KIND_MAX).map(more))
 }
 
 fn reported_alert((kind, message): &ReportedProblem, blocks_readiness: bool) -> Finding {
@@ -341,7 +343,7 @@ fn offender(row: &OffenderRow, kind: NetworkKind) -> Finding {
     }
 }
 
-fn unheard() -> Finding {
+fn self_reported_down() -> Finding {
     let cause = "this node's recent heartbeats were not recorded: it is partitioned, or its sector \
         is down. As a result, its agents count as offline, and its list of failed nodes may be \
         incomplete";
@@ -444,7 +446,7 @@ fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {
     let name = scope_name(*scope);
     let left = SpanMs(until.since_ms(now));
     let unrecorded = (!recorded).then_some("The ledger has not recorded it yet.");
-    let sooner = match by {
+    let remedy = match by {
         Freezer::Operators => "operators can thaw it sooner",
         Freezer::Guardians(_) => "it lapses when voting ends, unless the proposal passes",
         Freezer::Vote(_) => "a vote can thaw it sooner",
@@ -459,7 +461,7 @@ fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {
     }
     .with_facts([format!("The freeze expires in {left}, at {until}.")])
     .with_facts(unrecorded)
-    .with_remedy(sooner)
+    .with_remedy(remedy)
     .with_command(row.thaw_command())
 }
 
@@ -541,8 +543,8 @@ fn disk(status: &Status) -> Option<Finding> {
     Some(Warn.of(Kind::Disk, cause).with_remedy(remedy))
 }
 
-/// Reports a system clock that is certainly wrong. The error bound of mesh time is no alert: it is
-/// half a round trip, so it only shows the distance to the validators.
+/// Reports a system clock that is certainly wrong. A large error bound of mesh time raises no
+/// alert. The bound is half a round trip, so it only shows the distance to the validators.
 fn clock(alert_inputs: &AlertInputs) -> Option<Finding> {
     let ahead_us = alert_inputs
         .system_ahead_us
@@ -583,7 +585,7 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
         pays_fees,
         ..
     } = own;
-    let mut found = Vec::new();
+    let mut alerts = Vec::new();
     let unpaid = status
         .duties
         .iter()
@@ -601,7 +603,7 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
             None => (Warn, format!("has only {funds} for fees")),
         };
         let cause = format!("this node {lack}");
-        found.push(
+        alerts.push(
             severity
                 .of(Kind::Unpaid, cause)
                 .with_remedy(HOW_TO_GET_FUNDS)
@@ -612,7 +614,7 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
     if let Some(until) = own.locked_until.filter(|until| *until > now) {
         let cause =
             format!("this node gets no tasks or fees until {until} because of a proven offence");
-        found.push(
+        alerts.push(
             Fail.of(Kind::Unpaid, cause)
                 .with_command("mesh30k wallet stake evidence"),
         );
@@ -628,13 +630,13 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
             SpanMs(until.since_ms(now))
         );
         let remedy = "an election opens automatically, unless the term limit is reached";
-        found.push(
+        alerts.push(
             Warn.of(Kind::Expiring, cause)
                 .with_remedy(remedy)
                 .with_command("mesh30k gov list --unsettled"),
         );
     }
-    found
+    alerts
 }
 
 fn network(ends: TimeMs, now: TimeMs) -> Option<Finding> {

@@ -51,11 +51,11 @@ impl Guard {
 
     /// Acquires a concurrency permit for a request. Each class of routes has its own limit.
     fn admit(&self, path: &str) -> Result<SemaphorePermit<'_>, ApiError> {
-        let found = ROUTE_CLASSES
+        let matched = ROUTE_CLASSES
             .iter()
             .zip(self.slots.iter())
             .find(|(class, _)| class.has(path));
-        let (class, slots) = found.ok_or_else(ApiError::broken)?;
+        let (class, slots) = matched.ok_or_else(ApiError::broken)?;
         let busy = |_| {
             ApiError::unavailable(format!(
                 "the node is already serving its limit of {} concurrent requests of this kind; \
@@ -86,17 +86,17 @@ pub(crate) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
     if let Err(error) = guard.check(&request) {
         return error.into_response();
     }
-    let _place = match guard.admit(request.uri().path()) {
-        Ok(place) => place,
+    let _permit = match guard.admit(request.uri().path()) {
+        Ok(permit) => permit,
         Err(error) => return error.into_response(),
     };
     let span = request_span(&request);
     // Turn a handler panic into a 500 response instead of a closed connection.
-    let answer = AssertUnwindSafe(supervise::named("api-request", next.run(request)))
+    let response = AssertUnwindSafe(supervise::named("api-request", next.run(request)))
         .catch_unwind()
         .instrument(span)
         .await;
-    answer.unwrap_or_else(|_| ApiError::broken().into_response())
+    response.unwrap_or_else(|_| ApiError::broken().into_response())
 }
 
 #[cfg(test)]

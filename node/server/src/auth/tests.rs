@@ -111,9 +111,9 @@ async fn stream_holds_its_share_and_ends_with_its_login() {
     let identity = auth.check(&request).unwrap();
     let scope = identity.map(|it| it.scope);
     let open = || {
-        let share = auth.share(&request, scope).ok().flatten()?;
+        let share = auth.acquire_share(&request, scope).ok().flatten()?;
         let revoked = Arc::clone(&auth)
-            .revoked(Credential::of(&request), identity)
+            .wait_for_revocation(Credential::of(&request), identity)
             .boxed();
         let silent = Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
         Some(guard_stream(silent, revoked, share).into_data_stream())
@@ -133,7 +133,7 @@ fn agent_is_limited_in_bytes_but_not_in_places() {
         .body(Body::empty())
         .unwrap();
     let shares: Vec<_> = (0..1_024)
-        .map(|_| auth.work_share(&request).unwrap().unwrap())
+        .map(|_| auth.acquire_work_share(&request).unwrap().unwrap())
         .collect();
     let bodies: Vec<_> = shares
         .iter()

@@ -67,7 +67,7 @@ async fn revoke(
     state.tokens().revoke(name)?;
     let cancelled_tasks = match state.member() {
         Ok(member) => Some(member.tasks.cancel_of_revoked_tokens().await?.len()),
-        // The node cancels them when it loads them.
+        // The node has not joined yet. It cancels the token's tasks when it loads them.
         Err(_) => None,
     };
     Ok(Json(RevokeAnswer {
@@ -90,7 +90,7 @@ async fn log_out_all(State(state): State<ApiState>) -> Answer<RevokeAnswer> {
     };
 
     let cancelled_tasks = Some(member.tasks.cancel_of_logins().await?.len());
-    // This holds the lock on approvals, so it must not wait at the gate.
+    // Revoking holds the lock on plan approvals, so it must not wait at the gate.
     let plans = gate::exempt(member.plans.revoke_logins()).await?;
     Ok(Json(RevokeAnswer {
         cancelled_tasks,
@@ -98,7 +98,7 @@ async fn log_out_all(State(state): State<ApiState>) -> Answer<RevokeAnswer> {
     }))
 }
 
-/// A browser that logs out leaves its tasks running, like a login that expires.
+/// Ends the caller's dashboard login. Its tasks keep running, as they do when a login expires.
 async fn log_out(State(state): State<ApiState>, headers: HeaderMap) -> Answer<Accepted> {
     state.tokens().log_out(Some(token(&headers)))?;
     Ok(Json(Accepted {}))

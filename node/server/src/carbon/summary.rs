@@ -83,14 +83,14 @@ impl Scan {
 
 pub(crate) async fn summary(
     State(state): State<ApiState>,
-    Params(asked): Params<SummaryQuery>,
+    Params(params): Params<SummaryQuery>,
 ) -> Result<Json<CarbonSummary>, ApiError> {
-    let named = account_list("accounts", asked.accounts.as_deref())?;
+    let named = account_list("accounts", params.accounts.as_deref())?;
     let ledger = state.ledger().reader().clone();
     let mut scan = Arc::clone(&state.summary().0).lock_owned().await;
-    // All callers need the lock.
+    // Skip the gate. Waiting there while holding the lock would block every other caller.
     let summed = gate::exempt(blocking(move || {
-        summarise(&ledger, &mut scan, asked.period, &named)
+        summarise(&ledger, &mut scan, params.period, &named)
     }));
     summed
         .await?

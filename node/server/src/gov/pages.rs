@@ -121,7 +121,7 @@ fn needs_vote(
     voters: &[AccountId],
 ) -> Result<bool, StateError> {
     let Some(proposal) =
-        query::proposal(state, id)?.filter(|found| found.status == ProposalStatus::Active)
+        query::proposal(state, id)?.filter(|proposal| proposal.status == ProposalStatus::Active)
     else {
         return Ok(false);
     };
@@ -327,7 +327,7 @@ pub(super) fn conflicts(
     kind: &ProposalKind,
     own: Option<ProposalId>,
 ) -> Result<Vec<u64>, StateError> {
-    let mut found = Vec::new();
+    let mut conflicting = Vec::new();
     for entry in ranking
         .entries
         .iter()
@@ -335,12 +335,12 @@ pub(super) fn conflicts(
         .filter(|entry| Some(entry.id) != own)
     {
         let other = query::proposal(state, entry.id)?.filter(|other| !other.status.is_settled());
-        found.extend(
+        conflicting.extend(
             other
                 .filter(|other| kind.conflicts_with(&other.kind))
                 .map(|other| other.id.0),
         );
     }
-    found.truncate(CONFLICTS_MAX);
-    Ok(found)
+    conflicting.truncate(CONFLICTS_MAX);
+    Ok(conflicting)
 }

@@ -224,7 +224,7 @@ async fn with_ranking<T: Send + 'static>(
         .map_err(|error| ApiError::internal(&error))
 }
 
-/// Parses the `voters` parameter.
+/// Returns the error for a proposal that does not exist.
 fn unknown(id: ProposalId) -> ApiError {
     ApiError::not_found(format!("there is no proposal {id}; see `mesh30k gov list`"))
 }

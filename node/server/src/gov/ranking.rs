@@ -90,7 +90,7 @@ impl Entry {
     }
 
     /// Returns the sort key: best supported first, then oldest first.
-    fn place(&self) -> (Reverse<u64>, ProposalId) {
+    fn sort_key(&self) -> (Reverse<u64>, ProposalId) {
         (Reverse(self.backing.max(self.tally.turnout())), self.id)
     }
 }
@@ -106,7 +106,7 @@ impl Ranking {
     pub(super) fn compute(ledger: &impl Views) -> Result<Self, StateError> {
         let mut entries = first_counts(ledger)?;
         share_backing(&mut entries);
-        entries.sort_by_key(Entry::place);
+        entries.sort_by_key(Entry::sort_key);
         let mut records = entries.len() * FIRST_COUNT_RECORDS;
         for budget in RECOUNT_RECORDS {
             for entry in entries
@@ -117,7 +117,7 @@ impl Ranking {
                 records += budget;
                 ledger.view(|state| recount(state, entry, budget))?;
             }
-            entries.sort_by_key(Entry::place);
+            entries.sort_by_key(Entry::sort_key);
         }
         Ok(Self { entries, records })
     }
@@ -165,8 +165,8 @@ fn share_backing(entries: &mut [Entry]) {
 }
 
 fn recount(state: &dyn StateRead, entry: &mut Entry, budget: usize) -> Result<(), StateError> {
-    if let Some(proposal) =
-        query::proposal(state, entry.id)?.filter(|found| found.status == ProposalStatus::Active)
+    if let Some(proposal) = query::proposal(state, entry.id)?
+        .filter(|proposal| proposal.status == ProposalStatus::Active)
     {
         (entry.tally, entry.is_tally_complete) = query::tally(state, &proposal, budget)?;
     }
@@ -212,7 +212,7 @@ impl RankingCache {
             Ok::<_, StateError>(ranking)
         });
 
-        // All callers need the lock.
+        // Skip the gate. Waiting there while holding the lock would block every other caller.
         gate::exempt(ranking)
             .await?
             .map_err(|error| ApiError::internal(&error))

@@ -29,7 +29,7 @@ pub(crate) struct PayerAuth {
     pub(crate) agent: Option<AgentId>,
 }
 
-/// What a request offers as proof of who sends it.
+/// The credential that a request presents.
 #[derive(Clone)]
 pub(crate) enum Credential {
     Bearer {
@@ -70,7 +70,8 @@ impl Credential {
     ) -> Option<Identity> {
         let (secret, is_relayed) = match self {
             Self::Tunnel(caller) => return Identity::of(tokens, *caller),
-            // The logins are locked while they are saved, and `status` must not wait for the disk.
+            // Return early. The logins are locked while they are saved to disk, and a request
+            // without a token, such as `status`, must not wait for that.
             Self::Bearer { secret, .. } if secret.is_empty() => return None,
             Self::Bearer { secret, is_relayed } => (secret, *is_relayed),
         };
@@ -170,7 +171,8 @@ impl Scheme {
         ))
     }
 
-    pub(crate) fn opens(&self, operation: &mut Operation) {
+    /// Lists this scheme as one that authorises `operation`.
+    pub(crate) fn add_to(&self, operation: &mut Operation) {
         operation
             .security
             .push([(self.name.to_owned(), Vec::new())].into());
@@ -181,7 +183,10 @@ impl FromRequestParts<ApiState> for AgentAuth {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &ApiState) -> Result<Self, ApiError> {
-        let agent = parts.extensions.get::<Identity>().and_then(|it| it.agent);
+        let agent = parts
+            .extensions
+            .get::<Identity>()
+            .and_then(|identity| identity.agent);
         agent.map(Self).ok_or_else(|| AGENT.missing())
     }
 }

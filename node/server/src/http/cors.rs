@@ -61,7 +61,7 @@ pub(crate) async fn cors(
     response
 }
 
-fn preflight(asked: &HeaderMap) -> Response {
+fn preflight(request_headers: &HeaderMap) -> Response {
     let mut headers = HeaderMap::new();
     headers.insert(
         header::ACCESS_CONTROL_ALLOW_METHODS,
@@ -73,10 +73,10 @@ fn preflight(asked: &HeaderMap) -> Response {
     );
 
     // Each SDK sends headers of its own, and a wildcard would not cover `authorization`.
-    if let Some(names) = asked.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+    if let Some(names) = request_headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
     }
-    if asked.contains_key(REQUEST_PRIVATE_NETWORK) {
+    if request_headers.contains_key(REQUEST_PRIVATE_NETWORK) {
         headers.insert(
             HeaderName::from_static(ALLOW_PRIVATE_NETWORK),
             HeaderValue::from_static("true"),

@@ -27,8 +27,8 @@ use super::problem::ApiError;
 use super::shares::{CALLER_CHARGED_BYTES_MAX, Share};
 use crate::server::BODY_BYTES_MAX;
 
-/// The estimated memory of a JSON value in a struct, apart from its text. The limit leaves 41
-/// values for each of a task's 100,000 parts.
+/// Estimated memory of one JSON value that is parsed into a struct, excluding its text. At this
+/// size, a caller's limit allows 41 values for each of a task's 100,000 parts.
 const VALUE_BYTES: usize = 64;
 /// Clients send `{}` or `null` as an unused body.
 const UNUSED_BYTES_MAX: usize = 1 << 10;
@@ -112,16 +112,16 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
 }
 
 impl<const BYTES_MAX: usize> RawBody<BYTES_MAX> {
-    /// Checks the JSON that this body is or stands for, and charges the caller for the memory of
-    /// its values.
+    /// Validates `json`, which is this body or was converted from it. Charges the caller for the
+    /// memory that the parsed values will need.
     pub(crate) fn charge_json(&self, json: &[u8]) -> Result<(), ApiError> {
         let values = count_values(json).map_err(invalid_json)?;
         let Some(share) = &self.share else {
             return Ok(());
         };
 
-        // Bodies above a model's limit are parsed only into structs, which are much smaller than a
-        // `Value`.
+        // Routes that accept larger bodies than the model gateway parse them only into structs,
+        // which are much smaller than a `Value`.
         let is_typed = BYTES_MAX > REQUEST_BYTES_MAX;
         let parsed_bytes = if is_typed {
             values.saturating_mul(VALUE_BYTES)
@@ -129,7 +129,7 @@ impl<const BYTES_MAX: usize> RawBody<BYTES_MAX> {
             parsed_bytes(json).map_err(invalid_json)?
         };
 
-        // A form grows when its file becomes Base64.
+        // Converting a form to JSON encodes its file as Base64, which makes it larger.
         let added_bytes = json.len().saturating_sub(self.bytes.len());
         charge_values(share, values, parsed_bytes.saturating_add(added_bytes))
     }
@@ -274,9 +274,9 @@ pub(crate) fn unhex(field: &str, text: &str) -> Result<Vec<u8>, ApiError> {
 pub(crate) fn account_list(field: &str, list: Option<&str>) -> Result<Vec<AccountId>, ApiError> {
     let addresses: Vec<&str> = list.unwrap_or_default().split_terminator(',').collect();
     if addresses.len() > VOTERS_MAX {
-        let found = addresses.len();
+        let count = addresses.len();
         return Err(ApiError::bad_request(format!(
-            "`{field}` has {found} accounts, the limit is {VOTERS_MAX}"
+            "`{field}` has {count} accounts, the limit is {VOTERS_MAX}"
         )));
     }
     let accounts = addresses
@@ -317,7 +317,7 @@ mod tests {
                 None,
                 Pool {
                     paths: &[],
-                    places: 4,
+                    slots: 4,
                 },
             )
             .unwrap();
@@ -338,7 +338,7 @@ mod tests {
                 None,
                 Pool {
                     paths: &[],
-                    places: 4,
+                    slots: 4,
                 },
             )
             .unwrap();
@@ -360,7 +360,7 @@ mod tests {
                 None,
                 Pool {
                     paths: &[],
-                    places: 4,
+                    slots: 4,
                 },
             )
             .unwrap();
@@ -390,7 +390,7 @@ mod tests {
                     None,
                     Pool {
                         paths: &[],
-                        places: 16,
+                        slots: 16,
                     },
                 )
                 .unwrap();

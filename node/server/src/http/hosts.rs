@@ -61,7 +61,7 @@ impl AllowedHosts {
             .get_all(header::ORIGIN)
             .iter()
             .map(text)
-            .find(|it| !self.has_origin(it, host))
+            .find(|origin| !self.has_origin(origin, host))
         {
             return Err(ApiError::forbidden(format!(
                 "cross-origin requests are not allowed; if `{origin:.300}` is your reverse proxy, \

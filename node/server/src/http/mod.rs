@@ -1,5 +1,5 @@
-//! The parts of the HTTP server that no route owns: connections, checks of hosts and origins,
-//! request extractors, limits and errors.
+//! HTTP infrastructure that all routes share: connections, checks of hosts and origins, request
+//! extractors, limits and errors.
 
 pub(crate) mod bearer;
 pub(crate) mod connections;

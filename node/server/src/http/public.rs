@@ -127,7 +127,7 @@ impl PrefixRateLimit {
     }
 
     fn admit(&mut self, now: TimeMs, client: IpAddr) -> bool {
-        // A reverse proxy on this machine speaks for many clients, and has its own limits.
+        // Exempt a reverse proxy on this machine. It forwards many clients, and has its own limits.
         if client.to_canonical().is_loopback() {
             return true;
         }

@@ -1,16 +1,16 @@
 //! Fair-share limits on the requests of all callers but the owner.
 //!
 //! Together, these callers get three quarters of each concurrency limit. One caller may hold at
-//! most twice as many places as remain free (a dynamic threshold), so a few greedy callers leave
+//! most twice as many slots as remain free (a dynamic threshold), so a few greedy callers leave
 //! room for the next one.
 //!
-//! Request bodies are bounded in bytes, for each caller and in total. A request waits for room
-//! before its body is read.
+//! Memory is limited in three ways:
 //!
-//! Memory whose size is known only later, such as that of a response, has a second budget. A
-//! request that exceeds it is refused, because it would keep its memory while it waited.
-//!
-//! Until then, the [`Gate`] bounds that memory by limiting how many requests work at once.
+//! - The body budget limits request bodies, for each caller and in total. A request waits for room
+//!   before its body is read.
+//! - The charge budget limits memory whose size is known only later, such as that of a response. A
+//!   request that exceeds it is refused, because it would keep its memory while it waited.
+//! - The [`Gate`] bounds memory that is not charged yet, by limiting how many requests work at once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -23,17 +23,18 @@ use parking_lot::Mutex;
 
 use super::problem::ApiError;
 
-/// Room for the largest call, and for smaller requests beside it.
+/// Body budget of one caller. It fits the largest call plus some smaller requests.
 const CALLER_BYTES_MAX: usize = 80 << 20;
-/// The same for the largest task specification.
+/// Body budget of a caller with job rights. It fits the largest task specification.
 const JOB_CALLER_BYTES_MAX: usize = 192 << 20;
 const TOTAL_BYTES_MAX: usize = 512 << 20;
-/// The limits of the second budget.
+/// Charge budget of one caller.
 pub(crate) const CALLER_CHARGED_BYTES_MAX: usize = 256 << 20;
 const TOTAL_CHARGED_BYTES_MAX: usize = 768 << 20;
-/// The number of connections bounds charges up to this size, so they are never refused.
+/// Charges up to this size are never refused, because the connection limit bounds their total.
 const SMALL_CHARGE_BYTES: usize = 64 << 10;
-/// The number of requests bounds bodies up to this size, so they never wait behind large ones.
+/// Bodies up to this size bypass the body budget, so they never wait behind large ones. The request
+/// limit bounds their total.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
 
 tokio::task_local! {
@@ -44,9 +45,9 @@ tokio::task_local! {
 /// One of the server's concurrency limits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Pool {
-    /// Tells the pools apart.
+    /// The paths that the limit applies to. They identify the pool.
     pub(crate) paths: &'static [&'static str],
-    pub(crate) places: usize,
+    pub(crate) slots: usize,
 }
 
 /// Marks a response that reads a file in small chunks. It is not charged, so a full budget cannot
@@ -57,16 +58,16 @@ pub(crate) struct FromDisk;
 /// A valid token, or `None` for all callers without one.
 type Holder = Option<TokenId>;
 
-/// What each caller with a request in progress holds. Clones share the same state.
+/// The slots and bytes that each caller currently holds. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Shares {
-    places: Arc<Mutex<BTreeMap<(Pool, Holder), usize>>>,
+    slots: Arc<Mutex<BTreeMap<(Pool, Holder), usize>>>,
     body_bytes: Arc<KeyedBudget<Holder>>,
     charged_bytes: Arc<KeyedBudget<Holder>>,
     pub(crate) gate: Gate,
 }
 
-/// One request's place and bytes. Dropping it returns them.
+/// One request's slot and bytes. Dropping it releases them.
 pub(crate) struct Share {
     shares: Shares,
     holder: Holder,
@@ -79,7 +80,7 @@ pub(crate) struct Share {
 impl Default for Shares {
     fn default() -> Self {
         Self {
-            places: Arc::default(),
+            slots: Arc::default(),
             body_bytes: Arc::new(KeyedBudget::new(CALLER_BYTES_MAX, TOTAL_BYTES_MAX)),
             charged_bytes: Arc::new(KeyedBudget::new(
                 CALLER_CHARGED_BYTES_MAX,
@@ -91,23 +92,23 @@ impl Default for Shares {
 }
 
 impl Shares {
-    /// Takes a place in `pool`, unless the caller has used up its share.
+    /// Takes a slot in `pool`, unless the caller has used up its share.
     pub(crate) fn admit(
         &self,
         holder: Holder,
         scope: Option<Scope>,
         pool: Pool,
     ) -> Result<Arc<Share>, ApiError> {
-        let mut places = self.places.lock();
-        let held = places.get(&(pool, holder)).copied().unwrap_or(0);
-        let used: usize = places
+        let mut slots = self.slots.lock();
+        let held = slots.get(&(pool, holder)).copied().unwrap_or(0);
+        let used: usize = slots
             .iter()
             .filter(|((other, _), _)| *other == pool)
             .map(|(_, count)| count)
             .sum();
 
         // A caller gets less as the pool fills, so the first callers cannot take all of it.
-        let shared = pool.places / 4 * 3;
+        let shared = pool.slots / 4 * 3;
         if held >= 2 * shared.saturating_sub(used) {
             if holder.is_none() {
                 // The owner's client reads without a token until it gets status 401, and then uses
@@ -123,7 +124,7 @@ impl Shares {
             )));
         }
 
-        places.insert((pool, holder), held + 1);
+        slots.insert((pool, holder), held + 1);
         let body_bytes = match scope {
             Some(Scope::Jobs) => self.body_bytes.with_limit(holder, JOB_CALLER_BYTES_MAX),
             _ => self.body_bytes.of(holder),
@@ -168,20 +169,20 @@ impl Share {
             .await
     }
 
-    /// Keeps the `bytes` that the body really has, and returns the rest.
+    /// Shrinks the reservation to the body's actual size, and holds it until the request ends.
     pub(crate) fn keep(&self, mut reserved: BudgetPermit, bytes: usize) {
         reserved.shrink_to(bytes);
         self.body.get_or_init(move || reserved);
     }
 
-    /// Takes `bytes` from the second budget until the request ends.
+    /// Takes `bytes` from the charge budget until the request ends.
     pub(crate) fn charge(&self, bytes: usize) -> Result<(), ApiError> {
         let permit = self.charge_until_dropped(bytes)?;
         self.charges.lock().push(permit);
         Ok(())
     }
 
-    /// Takes `bytes` from the second budget until the permit is dropped.
+    /// Takes `bytes` from the charge budget until the permit is dropped.
     pub(crate) fn charge_until_dropped(&self, bytes: usize) -> Result<BudgetPermit, ApiError> {
         if bytes <= SMALL_CHARGE_BYTES {
             return Ok(BudgetPermit::default());
@@ -206,11 +207,11 @@ impl Share {
 impl Drop for Share {
     fn drop(&mut self) {
         let key = (self.pool, self.holder);
-        let mut places = self.shares.places.lock();
-        if let Some(count) = places.remove(&key)
+        let mut slots = self.shares.slots.lock();
+        if let Some(count) = slots.remove(&key)
             && count > 1
         {
-            places.insert(key, count - 1);
+            slots.insert(key, count - 1);
         }
     }
 }
@@ -224,7 +225,7 @@ mod tests {
 
     const POOL: Pool = Pool {
         paths: &["/v1/tasks"],
-        places: 1_024,
+        slots: 1_024,
     };
 
     fn admit(shares: &Shares, token: u8) -> Option<Arc<Share>> {
@@ -263,7 +264,7 @@ mod tests {
         );
         assert_eq!(shares.admit(None, None, POOL).err().unwrap().0.status, 401);
         drop(polls);
-        assert!(shares.places.lock().is_empty());
+        assert!(shares.slots.lock().is_empty());
     }
 
     #[test]

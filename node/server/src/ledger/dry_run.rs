@@ -26,10 +26,10 @@ pub(crate) async fn simulate(
                 sentence(&error)
             ))
         })?;
-    let found = body.signers.len();
-    if found > MAX_SIGNATURES {
+    let count = body.signers.len();
+    if count > MAX_SIGNATURES {
         return Err(ApiError::too_large(format!(
-            "`signers` has {found} keys; the limit is {MAX_SIGNATURES}"
+            "`signers` has {count} keys; the limit is {MAX_SIGNATURES}"
         )));
     }
 

@@ -12,13 +12,13 @@ use crate::state::ApiState;
 /// Returns the amount to reserve in addition to the price of each part.
 pub(crate) async fn reserve(
     State(state): State<ApiState>,
-    Params(wanted): Params<ReserveParams>,
+    Params(params): Params<ReserveParams>,
 ) -> Result<Json<ReserveAnswer>, ApiError> {
     let ReserveParams {
         account,
         price_uftns,
         listing,
-    } = wanted;
+    } = params;
     let needed = state
         .ledger()
         .reader()

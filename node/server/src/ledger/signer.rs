@@ -93,7 +93,8 @@ async fn handle(
         .handle(request.order, step)
     });
 
-    // The command's own requests need permits, so it must not hold one.
+    // Skip the gate. The command makes API requests that need gate permits, so it must not hold
+    // one.
     gate::exempt(handled)
         .await?
         .map(Json)

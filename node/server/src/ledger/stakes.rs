@@ -66,14 +66,14 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
             None => return Ok(None),
         },
     };
-    let Some(held) = query::account(state, &account)? else {
+    let Some(account_record) = query::account(state, &account)? else {
         return Ok(None);
     };
 
     let mut record = query::bond(state, &account)?.unwrap_or_default();
     let globals = query::globals(state)?;
     let time = query::tip(state)?.time;
-    // Restate each deadline as of now, so that clients need not add the freezes.
+    // Add the time spent frozen to each deadline, so that clients need not do it.
     for part in &mut record.unbonding {
         part.until = globals.deadline(globals.time_of(part.until, time), time);
     }
@@ -84,7 +84,7 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
             node: query::node_of_account(state, &account)?,
             record,
         },
-        free_uftns: held.balance,
+        free_uftns: account_record.balance,
         unbonding_ms: query::parameter(state, Parameter::UnbondingMs)?,
         time,
     }))

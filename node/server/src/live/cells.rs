@@ -14,7 +14,7 @@ use mesh30k_membership_core::registry::{LogSketch, Record, SectorSummary, Sector
 use mesh30k_types::time::TimeUs;
 
 /// The level of detail available on this node for a sector.
-pub(super) enum Known {
+pub(super) enum SectorData {
     /// A copy of the sector's per-agent data, current as of `at`.
     Copy {
         view: Arc<SectorView>,
@@ -24,7 +24,7 @@ pub(super) enum Known {
     Nothing,
 }
 
-impl Known {
+impl SectorData {
     pub(super) const fn source(&self) -> Source {
         match self {
             Self::Copy { .. } => Source::Copy,
@@ -34,35 +34,35 @@ impl Known {
     }
 }
 
-/// Returns one character per agent, in layout order. `known` must have one entry per sector of the
+/// Returns one character per agent, in layout order. `data` must have one entry per sector of the
 /// layout.
 pub(super) fn cells(
     layout: &MeshLayout,
-    known: &[Known],
+    data: &[SectorData],
     freezes: &FreezeView,
     now: TimeUs,
 ) -> String {
     let frozen = freezes.list(now);
-    let alone = frozen.iter().filter_map(|frozen| match frozen.scope {
+    let frozen_agents = frozen.iter().filter_map(|frozen| match frozen.scope {
         Scope::Agent(agent) => Some(agent),
         Scope::Global | Scope::Sector(_) | Scope::Cluster(_) => None,
     });
-    let alone: BTreeSet<AgentId> = alone.collect();
+    let frozen_agents: BTreeSet<AgentId> = frozen_agents.collect();
 
     let mut cells = String::new();
-    for (sector, known) in layout.sectors.iter().zip(known) {
+    for (sector, data) in layout.sectors.iter().zip(data) {
         for cluster in &sector.clusters {
             if freezes.covers(Scope::Cluster(cluster.cluster), now) {
                 cells.extend(repeat_n(Cell::Frozen.letter(), cluster.agents.len()));
             } else {
-                cells.push_str(&of_cluster(cluster, known, &alone));
+                cells.push_str(&of_cluster(cluster, data, &frozen_agents));
             }
         }
     }
     cells
 }
 
-fn of_cluster(cluster: &ClusterLayout, known: &Known, frozen: &BTreeSet<AgentId>) -> String {
+fn of_cluster(cluster: &ClusterLayout, data: &SectorData, frozen: &BTreeSet<AgentId>) -> String {
     let of_agent = |view: &SectorView, at, agent: &AgentId| {
         if frozen.contains(agent) {
             return Cell::Frozen;
@@ -71,17 +71,17 @@ fn of_cluster(cluster: &ClusterLayout, known: &Known, frozen: &BTreeSet<AgentId>
             .map_or(Cell::Silent, |record| cell(record, view.state(record, at)))
     };
 
-    match known {
-        Known::Copy { view, at } => cluster
+    match data {
+        SectorData::Copy { view, at } => cluster
             .agents
             .iter()
             .map(|agent| of_agent(view, *at, agent).letter())
             .collect(),
-        Known::Summary(summary) => counted(
+        SectorData::Summary(summary) => cells_from_summary(
             summary.clusters.get(&cluster.cluster.index),
             cluster.agents.len(),
         ),
-        Known::Nothing => repeat_n(Cell::Silent.letter(), cluster.agents.len()).collect(),
+        SectorData::Nothing => repeat_n(Cell::Silent.letter(), cluster.agents.len()).collect(),
     }
 }
 
@@ -97,7 +97,7 @@ fn cell(record: &Record, state: AgentState) -> Cell {
 
 /// Builds exactly `agents` cells from a coordinator's summary. The summary has only the number of
 /// agents in each state, so the cells do not correspond to specific agents.
-fn counted(summary: Option<&Summary>, agents: usize) -> String {
+fn cells_from_summary(summary: Option<&Summary>, agents: usize) -> String {
     let groups = summary.map(|summary| {
         let z_us = summary.z_p50_us().unwrap_or_default();
         [
@@ -120,10 +120,10 @@ fn counted(summary: Option<&Summary>, agents: usize) -> String {
 
 /// Returns the latency of each agent class. Only online agents with a latency measurement are
 /// counted. Sectors without per-agent data on this node are skipped.
-pub(super) fn class_delays(known: &[Known]) -> Vec<ClassDelayRow> {
+pub(super) fn class_delays(data: &[SectorData]) -> Vec<ClassDelayRow> {
     let mut sketches: BTreeMap<AgentClass, LogSketch> = BTreeMap::new();
-    for known in known {
-        let Known::Copy { view, at } = known else {
+    for data in data {
+        let SectorData::Copy { view, at } = data else {
             continue;
         };
         let measured = view
@@ -272,7 +272,7 @@ mod tests {
         FreezeView::new(active, None, 1)
     }
 
-    fn known(layout: &MeshLayout) -> [Known; 3] {
+    fn known(layout: &MeshLayout) -> [SectorData; 3] {
         let counted = Summary {
             agents: 3,
             active: 1,
@@ -285,12 +285,12 @@ mod tests {
             ..SectorSummary::default()
         };
         [
-            Known::Copy {
+            SectorData::Copy {
                 view: reported(layout),
                 at: NOW,
             },
-            Known::Summary(Arc::new(summary)),
-            Known::Nothing,
+            SectorData::Summary(Arc::new(summary)),
+            SectorData::Nothing,
         ]
     }
 
@@ -305,10 +305,10 @@ mod tests {
         let freezes = frozen(&[Scope::Agent(AgentId(2)), Scope::Sector(SectorId(2))]);
         assert_eq!(cells(&layout, &known, &freezes, NOW), "-*Do?....-!!******");
         let much_later = NOW.plus_us(60_000_000);
-        let [Known::Copy { view, .. }, ..] = known else {
+        let [SectorData::Copy { view, .. }, ..] = known else {
             panic!("a copy")
         };
-        let silent = [Known::Copy {
+        let silent = [SectorData::Copy {
             view,
             at: much_later,
         }];
@@ -337,7 +337,7 @@ mod tests {
             offline: u32::MAX,
             ..Summary::default()
         };
-        assert_eq!(counted(Some(&boast), 4), "----");
-        assert_eq!(counted(None, 2), "..");
+        assert_eq!(cells_from_summary(Some(&boast), 4), "----");
+        assert_eq!(cells_from_summary(None, 2), "..");
     }
 }

@@ -17,7 +17,7 @@ use mesh30k_runtime::clock;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::{TimeUs, round_us};
 
-use super::cells::{self, Known};
+use super::cells::{self, SectorData};
 use crate::http::problem::ApiError;
 use crate::state::{ApiState, Member};
 use crate::status::hub_status::hub_status;
@@ -145,7 +145,7 @@ impl Composer {
             || !self
                 .roster
                 .as_ref()
-                .is_some_and(|known| Arc::ptr_eq(known, &roster))
+                .is_some_and(|cached| Arc::ptr_eq(cached, &roster))
         {
             self.layout = mesh::layout(&roster, &detached);
             self.detached = detached;
@@ -158,14 +158,14 @@ impl Composer {
             .iter()
             .map(|sector| sector.sector)
             .collect();
-        ask_for_one(sectors, &numbers);
-        let kept = sectors.registry().kept();
-        let known: Vec<Known> = numbers
+        refresh_stalest_sector(sectors, &numbers);
+        let replicated = sectors.registry().kept();
+        let data: Vec<SectorData> = numbers
             .iter()
-            .map(|sector| known(sectors, *sector, kept.contains(sector), now))
+            .map(|sector| sector_data(sectors, *sector, replicated.contains(sector), now))
             .collect();
 
-        let cells = cells::cells(&self.layout, &known, &member.mesh.freezes().view(), now);
+        let cells = cells::cells(&self.layout, &data, &member.mesh.freezes().view(), now);
         self.mesh_after = cells.len() / AGENTS_PER_SECOND_OF_DELAY;
 
         let clusters = self
@@ -176,7 +176,7 @@ impl Composer {
         Some(LiveMesh {
             layout: self.layout.version.clone(),
             cells,
-            sources: known.iter().map(Known::source).collect(),
+            sources: data.iter().map(SectorData::source).collect(),
             coordinators: numbers
                 .iter()
                 .map(|sector| sectors.coordinators().get(*sector).map(|one| one.node))
@@ -189,7 +189,7 @@ impl Composer {
                         .map(|(node, _)| node)
                 })
                 .collect(),
-            classes: cells::class_delays(&known),
+            classes: cells::class_delays(&data),
         })
     }
 }
@@ -217,36 +217,41 @@ fn own_account(state: &ApiState) -> Result<Option<AccountRow>, ApiError> {
         .transpose()
 }
 
-fn known(sectors: &SectorHandle, sector: SectorId, is_kept: bool, now: TimeUs) -> Known {
+fn sector_data(
+    sectors: &SectorHandle,
+    sector: SectorId,
+    is_replicated: bool,
+    now: TimeUs,
+) -> SectorData {
     // A fetched copy is not updated with new heartbeats. Evaluate it as of its fetch time.
     // Otherwise its agents would appear to go offline.
-    let at = if is_kept {
+    let at = if is_replicated {
         Some(now)
     } else {
         sectors.registry().refreshed(sector)
     };
     match at.filter(|at| now.since_us(*at) < COPY_MAX_AGE_US) {
-        Some(at) => Known::Copy {
+        Some(at) => SectorData::Copy {
             view: sectors.registry().view(sector),
             at,
         },
         None => sectors
             .coordinators()
             .recent_summary(sector)
-            .map_or(Known::Nothing, Known::Summary),
+            .map_or(SectorData::Nothing, SectorData::Summary),
     }
 }
 
-/// Requests a refresh of the least recently refreshed sector. In a large mesh, only this node's own
-/// are refreshed.
-fn ask_for_one(sectors: &SectorHandle, numbers: &[SectorId]) {
+/// Requests a refresh of the least recently refreshed sector that this node does not replicate. In
+/// a large mesh, only this node's own sectors are refreshed.
+fn refresh_stalest_sector(sectors: &SectorHandle, numbers: &[SectorId]) {
     // An ordinary node does not replicate even its own sector.
-    let kept = sectors.registry().kept();
+    let replicated = sectors.registry().kept();
     let own = sectors.registry().own();
     let is_large = numbers.len() > ASKED_SECTORS_MAX;
     let others = numbers
         .iter()
-        .filter(|sector| !kept.contains(*sector) && (!is_large || own.contains(*sector)));
+        .filter(|sector| !replicated.contains(*sector) && (!is_large || own.contains(*sector)));
     if let Some(oldest) = others.min_by_key(|sector| sectors.registry().refreshed(**sector)) {
         sectors.fetcher().refresh_soon(*oldest);
     }

@@ -50,7 +50,7 @@ struct Frame([Part; PARTS.len()]);
 /// A message and its version number. The version starts at 0 and increases on every change.
 #[derive(Clone, Debug, Default)]
 struct Part {
-    number: u64,
+    version: u64,
     json: Arc<str>,
 }
 
@@ -82,7 +82,7 @@ impl LiveHub {
 
     /// Adds a viewer, or returns `None` if the viewer limit is reached.
     fn enter(&self) -> Option<Viewer> {
-        let place = Arc::clone(&self.0.slots).try_acquire_owned().ok()?;
+        let permit = Arc::clone(&self.0.slots).try_acquire_owned().ok()?;
         let frames = self.0.frames.subscribe();
         self.0.entered.notify_one();
         let stop = self.0.stop.clone();
@@ -91,24 +91,24 @@ impl LiveHub {
             stop,
             seen: [0; PARTS.len()],
             turn: 0,
-            _place: place,
+            _permit: permit,
         })
     }
 
     /// Publishes the messages that changed. `None` leaves a message unchanged.
-    fn show(&self, parts: [Option<String>; PARTS.len()]) {
+    fn publish(&self, parts: [Option<String>; PARTS.len()]) {
         self.0.frames.send_modify(|frame| {
-            let mut number = frame
+            let mut version = frame
                 .0
                 .iter()
-                .map(|part| part.number)
+                .map(|part| part.version)
                 .max()
                 .unwrap_or_default();
-            for (shown, json) in frame.0.iter_mut().zip(parts) {
-                if let Some(json) = json.filter(|json| **json != *shown.json) {
-                    number = number.saturating_add(1);
-                    *shown = Part {
-                        number,
+            for (current, json) in frame.0.iter_mut().zip(parts) {
+                if let Some(json) = json.filter(|json| **json != *current.json) {
+                    version = version.saturating_add(1);
+                    *current = Part {
+                        version,
                         json: json.into(),
                     };
                 }
@@ -126,15 +126,15 @@ struct Viewer {
     seen: [u64; PARTS.len()],
     /// Round-robin position, so that a frequently changing message cannot starve the others.
     turn: usize,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Viewer {
     /// Waits for the next message. Returns `None` when the node stops.
     async fn next(&mut self) -> Option<(&'static str, Arc<str>)> {
         loop {
-            if let Some(news) = self.unseen() {
-                return Some(news);
+            if let Some(message) = self.take_unseen() {
+                return Some(message);
             }
             tokio::select! {
                 () = self.stop.cancelled() => return None,
@@ -143,13 +143,13 @@ impl Viewer {
         }
     }
 
-    fn unseen(&mut self) -> Option<(&'static str, Arc<str>)> {
+    fn take_unseen(&mut self) -> Option<(&'static str, Arc<str>)> {
         let frame = self.frames.borrow_and_update();
         let parts = PARTS.iter().zip(&frame.0).zip(&mut self.seen).enumerate();
-        let news =
-            parts.filter(|(_, ((_, part), seen))| part.number > **seen && !part.json.is_empty());
-        let (at, ((name, part), seen)) = news.min_by_key(|(at, _)| (*at < self.turn, *at))?;
-        *seen = part.number;
+        let unseen =
+            parts.filter(|(_, ((_, part), seen))| part.version > **seen && !part.json.is_empty());
+        let (at, ((name, part), seen)) = unseen.min_by_key(|(at, _)| (*at < self.turn, *at))?;
+        *seen = part.version;
         self.turn = at.saturating_add(1);
         Some((*name, Arc::clone(&part.json)))
     }
@@ -169,7 +169,8 @@ pub(super) async fn live(
     };
     let viewer = state.live().enter().ok_or_else(full)?;
 
-    let may_operate = identity.is_some_and(|it| Permission::Operate.is_granted_to(it.scope));
+    let may_operate =
+        identity.is_some_and(|identity| Permission::Operate.is_granted_to(identity.scope));
     let messages = stream::unfold(viewer, |mut viewer| async move {
         Some((viewer.next().await?, viewer))
     })
@@ -233,7 +234,7 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
             // Drop the cached state, to free memory and to avoid sending stale data to the next
             // viewer.
             composer = Composer::default();
-            hub.show(std::array::from_fn(|_| Some(String::new())));
+            hub.publish(std::array::from_fn(|_| Some(String::new())));
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = hub.0.entered.notified() => {}
@@ -258,7 +259,7 @@ pub async fn compose_live(state: &ApiState, stop: &CancellationToken) {
                 composer.update_earnings(state).await;
                 // The error is already logged, and the stream shows the last list.
                 composer.update_proposals(state).await.ok();
-                hub.show(frame(state, &mut composer));
+                hub.publish(frame(state, &mut composer));
                 PACE
             }
         };
@@ -290,11 +291,11 @@ mod tests {
     use super::*;
 
     fn show(hub: &LiveHub, state: &str, mesh: Option<&str>) {
-        hub.show([Some(state.to_owned()), mesh.map(str::to_owned), None]);
+        hub.publish([Some(state.to_owned()), mesh.map(str::to_owned), None]);
     }
 
     fn next(viewer: &mut Viewer) -> String {
-        viewer.unseen().map_or_else(
+        viewer.take_unseen().map_or_else(
             || "nothing".to_owned(),
             |(name, json)| format!("{name} {json}"),
         )
@@ -317,7 +318,7 @@ mod tests {
         assert_eq!(next(&mut viewer), "state 3");
         show(&hub, "3", Some("a"));
         assert_eq!(next(&mut viewer), "nothing", "the same again is no news");
-        hub.show(std::array::from_fn(|_| Some(String::new())));
+        hub.publish(std::array::from_fn(|_| Some(String::new())));
         let mut later = hub.enter().unwrap();
         assert_eq!(
             next(&mut later),

@@ -21,8 +21,8 @@ pub(super) fn wait_us(now: TimeUs, composed: TimeUs, targets: &[TimeUs]) -> Opti
         (NEAREST_US, NEAREST_US)
     };
     let left_us = targets.iter().map(|target| target.since_us(now));
-    let spared_us = left_us.filter(|left_us| *left_us > -after_us && *left_us <= before_us);
-    let end_us = spared_us.max()?.saturating_add(after_us);
+    let in_window_us = left_us.filter(|left_us| *left_us > -after_us && *left_us <= before_us);
+    let end_us = in_window_us.max()?.saturating_add(after_us);
     Some(if remaining_pause_us > 0 {
         end_us.min(remaining_pause_us)
     } else {

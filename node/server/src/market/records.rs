@@ -23,10 +23,10 @@ pub(super) fn read<T>(
         .map_err(|error| ApiError::internal(&error))
 }
 
-/// Calls `each` for every record. Blocks.
+/// Calls `each` for every record. This function blocks.
 ///
-/// Sellers can choose their listings' ids, so they could hide all others from a search that stops
-/// early. The price of a listing limits the number of records.
+/// It never stops early. Sellers can choose their listings' ids, so they could otherwise hide all
+/// other listings. The price of a listing limits the number of records.
 pub(super) fn visit<T>(
     ledger: &LedgerReader,
     table: Table<T>,
@@ -61,8 +61,8 @@ fn visit_batch<T>(
     Ok(records.next().map(|(id, _)| id))
 }
 
-/// Returns the only record whose id starts with `prefix`. An error names `what` it is, and the
-/// `command` that lists them.
+/// Returns the only record whose id starts with `prefix`. Error messages call the record `what`,
+/// and suggest `command` to list such records.
 pub(super) fn by_prefix<T>(
     ledger: &LedgerReader,
     table: Table<T>,

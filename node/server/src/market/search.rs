@@ -60,7 +60,8 @@ impl Search {
         }))
     }
 
-    /// Returns a page of matches, the best rated first. Among equals, the oldest is first. Blocks.
+    /// Returns a page of matches, the best rated first. Among equals, the oldest is first. This
+    /// function blocks.
     pub(super) fn run(
         &self,
         ledger: &LedgerReader,

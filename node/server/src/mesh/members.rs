@@ -57,25 +57,29 @@ pub(crate) async fn pool(State(state): State<ApiState>) -> Result<Json<PoolUsage
 pub(crate) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
     let ledger = state.ledger();
     let me = state.node();
-    let mut seen = candidates(ledger, state.control())?;
+    let mut observed = candidates(ledger, state.control())?;
     let roster = ledger.reader().roster();
-    for member in &mut seen {
+    for member in &mut observed {
         member.is_online &= !state.has_forked(member.node);
     }
 
-    let needed = must_stay(&seen, &state.removal().non_voting(ledger, state.control()));
-    let relay = only_relay(&seen, &roster, state.control());
+    let needed = must_stay(
+        &observed,
+        &state.removal().non_voting(ledger, state.control()),
+    );
+    let relay = only_relay(&observed, &roster, state.control());
 
     ledger.reader().read(|view| {
         let operators = query::operators(view)?;
         let mut rows = Vec::new();
         for member in query::members(view)? {
-            let seen = seen.iter().find(|seen| seen.node == member.node);
-            // The roster omits the members that a restored node refuses.
+            let status = observed.iter().find(|other| other.node == member.node);
+            // Read the node from the ledger, because the roster omits the members that a restored
+            // node refuses.
             let node = query::node(view, member.node)?;
             let peer = node.as_ref().and_then(|node| peer_of(&node.transport_key));
             // A member that is joining has not been seen yet.
-            let (Some(seen), Some(node), Some(peer)) = (seen, node, peer) else {
+            let (Some(status), Some(node), Some(peer)) = (status, node, peer) else {
                 continue;
             };
 
@@ -86,14 +90,14 @@ pub(crate) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
                 peer_id: peer.to_string(),
                 addresses: node.addresses,
                 is_self: me == Some(member.node),
-                is_online: seen.is_online,
+                is_online: status.is_online,
                 version: super::versions::release_of(state.control(), &peer)
                     .map(|release| release.to_string()),
                 is_operator: operators.keys.contains(&member.account_key),
-                is_validator: seen.is_validator,
+                is_validator: status.is_validator,
                 is_leaving: member.is_leaving,
                 is_temporary: member.is_temporary,
-                is_reachable: seen.is_reachable,
+                is_reachable: status.is_reachable,
                 must_stay: needed.contains(&member.node) || relay == Some(member.node),
                 joined: member.joined,
                 region: node.region,

@@ -191,7 +191,7 @@ fn draft(
             .canary
             .changes
             .iter()
-            .any(|it| it.parameter == parameter)
+            .any(|change| change.parameter == parameter)
     };
     let on_trial = query::running_canaries(ledger)?
         .into_iter()

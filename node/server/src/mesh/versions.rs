@@ -12,8 +12,8 @@ use mesh30k_p2p::{Control, Incompatible, PeerId, Release, Version};
 use crate::alerts::ReportedProblem;
 use crate::state::ApiState;
 
-/// Maximum number of versions, of nodes per version, and of warnings. Peers choose what they
-/// announce.
+/// Maximum number of versions, of nodes per version, and of warnings. The lists need a bound,
+/// because peers can announce any version.
 const SHOWN_MAX: usize = 8;
 
 /// Returns the release of this node, or of a peer with a connection to it.
@@ -72,9 +72,9 @@ fn group(own: Version, versions: impl Iterator<Item = (NodeId, Version)>) -> Vec
     rows
 }
 
-/// Describes the incompatible peers that this node needs: members of a private mesh, validators, or
-/// any registered node if there is no other peer. On a public network, anyone could otherwise raise
-/// an alert.
+/// Returns a warning for each incompatible peer that this node needs: a member of a private mesh, a
+/// validator, or any registered node if there is no other peer. Others are ignored, because anyone
+/// on a public network could otherwise raise an alert.
 pub(crate) fn warnings(state: &ApiState, members: &[MemberRow]) -> Vec<ReportedProblem> {
     let roster = state.ledger().reader().roster();
     let validators = state.ledger().reader().shared_roster().validators();

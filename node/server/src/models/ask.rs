@@ -60,8 +60,8 @@ async fn ask(
     Ok(response.into())
 }
 
-/// Refuses a name without an account. Its first use would decide who gets the owner's later prompts
-/// to that name.
+/// Refuses a model name without an account. The first use of such a name pins it to an account, so
+/// a login could otherwise choose who gets the owner's later prompts.
 fn check_public_name(model: &str) -> Result<(), ApiError> {
     let names_owner = matches!(
         model.parse(),

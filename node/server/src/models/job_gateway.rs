@@ -1,7 +1,7 @@
 //! Serves the gateway to the jobs of this node's tasks that have `--models`.
 //!
-//! A job's tunnel proves who it is, so its key is ignored. Its requests take the API's usual path,
-//! as those of a [`Caller::Job`]. They reach only the gateway.
+//! The tunnel authenticates the job, so its API key is ignored. Its requests pass through the API's
+//! usual layers as a [`Caller::Job`], and can reach only the gateway.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,8 @@ use crate::state::ApiState;
 /// Interval at which the cost of a connection's calls is stored, and at which a starting node is
 /// checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// With an idempotency key, a job could read the answer to one of its submitter's own requests.
+/// Headers that are removed from a job's requests. With an idempotency key, a job could read the
+/// answer to one of its submitter's own requests.
 const IGNORED_HEADERS: [&str; 4] = ["authorization", "idempotency-key", "origin", "x-api-key"];
 
 /// Answers the requests of jobs with `app`, until `shutdown` is cancelled.
@@ -71,7 +72,7 @@ async fn accept(state: &ApiState, app: &Router, shutdown: &CancellationToken) {
     }
 }
 
-/// Stores the cost of a task's calls while one of its connections is `served`.
+/// Runs the connection `served`, and periodically stores the cost of the task's calls.
 async fn record_cost(task: Task, budget: CallGroup, mut served: impl Future<Output = ()> + Unpin) {
     loop {
         let has_ended = tokio::time::timeout(CHECK_INTERVAL, &mut served)
@@ -84,7 +85,8 @@ async fn record_cost(task: Task, budget: CallGroup, mut served: impl Future<Outp
     }
 }
 
-/// Gives a request its caller and the budget of the whole task. No client can set an extension.
+/// Refuses paths outside the gateway. Adds the caller and the task's budget to the request as
+/// extensions, which a client cannot forge.
 async fn admit(
     State((caller, budget)): State<(Caller, CallGroup)>,
     mut request: Request,

@@ -108,10 +108,8 @@ async fn respond(
         ..Request::new(endpoint, body, caller)
     };
     let is_set = |name: &&str| !matches!(request.option::<serde_json::Value>(name), Ok(None));
-    if let Some(name) = OPTIONS_DENIED_TO_JOBS
-        .into_iter()
-        .filter(|_| !caller.may_use_conversations_and_checks())
-        .find(is_set)
+    if !caller.may_use_conversations_and_checks()
+        && let Some(name) = OPTIONS_DENIED_TO_JOBS.into_iter().find(is_set)
     {
         return Err(ApiError::forbidden(format!(
             "a job cannot use the option `mesh30k.{name}`; remove it"
@@ -127,8 +125,8 @@ async fn respond(
     Ok((dropped, response).into_response())
 }
 
-/// Charges the caller for the encoded copy of `body`, which a call keeps beside it. The extractor
-/// counts only one.
+/// Charges the caller for the encoded copy of `body` that a call keeps in memory. The extractor
+/// charged only for the original.
 fn charge_copy(body: &RequestBody) -> Result<(), ApiError> {
     match Share::current() {
         Some(share) => share.charge(body.size_bytes()),
@@ -169,8 +167,8 @@ pub(crate) async fn accept_api_key(mut request: HttpRequest, next: Next) -> Resp
     next.run(request).await
 }
 
-/// Converts the problem details for a client of the gateway into its SDK's error format, the only
-/// one that it shows.
+/// Converts problem details to the error format of the client's SDK, because an SDK shows no other
+/// format. Only requests to the gateway are affected.
 ///
 /// It wraps the other checks, so it also covers the guard, authorisation, unknown paths and a
 /// starting node.
@@ -252,7 +250,7 @@ mod tests {
                 None,
                 Pool {
                     paths: &[],
-                    places: 4,
+                    slots: 4,
                 },
             )
             .unwrap();

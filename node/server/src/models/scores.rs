@@ -72,10 +72,13 @@ async fn review(
 
     let models = member.gateway.models();
     let mut servers = Box::pin(models.list_with_failing()).await;
-    let held = Box::pin(models.list_quarantined()).await;
-    let quarantined: BTreeSet<AgentId> = held.iter().map(|server| server.agent).collect();
+    let quarantined_servers = Box::pin(models.list_quarantined()).await;
+    let quarantined: BTreeSet<AgentId> = quarantined_servers
+        .iter()
+        .map(|server| server.agent)
+        .collect();
     servers.retain(|server| !quarantined.contains(&server.agent));
-    servers.extend(held);
+    servers.extend(quarantined_servers);
     let reviews = blocking(move || scores.review(&request, servers, &quarantined)).await?;
 
     let conflicts = &member.conflicts;
@@ -91,7 +94,8 @@ async fn review(
                 Box::pin(conflicts.report_check(server.agent, observation)).await?;
             }
             Verdict::Released => {
-                // Another set or another kind of conflict may still hold it.
+                // The server may remain quarantined because of another set or another kind of
+                // conflict.
                 if !Box::pin(conflicts.pass_check(server.agent, set)).await? {
                     verdict = Verdict::StillQuarantined;
                 }

@@ -53,7 +53,8 @@ fn read(state: &dyn StateRead, id: NodeId) -> Result<Option<HubStatus>, StateErr
     }))
 }
 
-/// Follows the ledger's `NodeRecord::can_take_seat` and `NodeRecord::is_proven_hub`.
+/// Returns the conditions that a volunteer does not meet yet. Keep this consistent with the
+/// ledger's `NodeRecord::can_take_seat` and `NodeRecord::is_proven_hub`.
 fn unmet(service: &Service, is_attested: bool, needs_no_service_days: bool) -> Vec<HubCondition> {
     let conditions = [
         (HubCondition::Reachable, service.is_reachable),

@@ -15,8 +15,8 @@ use crate::state::ApiState;
 pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
     let ledger = state.ledger();
     let now = TimeMs(clock::wall_ms());
-    // If the seats are unreadable, the node reports that it is not ready, and no offender is
-    // hidden.
+    // If the seats are unreadable, list all offenders. The node separately reports that it is not
+    // ready.
     let seats = ledger
         .reader()
         .read(|state| query::validator_set(state))
@@ -64,7 +64,7 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
             .voter_groups()
             .offences()
             .into_iter()
-            .filter(|(_, one)| !one.remaining.is_zero());
+            .filter(|(_, offence)| !offence.remaining.is_zero());
         rows.extend(in_sectors.map(|(sector, offence)| suspended(Some(sector), offence, now)));
     }
 
@@ -140,17 +140,17 @@ fn jailed(ledger: &LedgerHandle, seat: &Validator, now: TimeMs) -> Option<Offend
 /// Returns the validators whose double signing the ledger has not punished yet, for example because
 /// it has stopped.
 fn equivocators(ledger: &LedgerHandle) -> Vec<OffenderRow> {
-    let pending = ledger.evidence().rows().into_iter().filter_map(|kept| {
-        if !matches!(kept.state, EvidenceState::Waiting | EvidenceState::GivenUp) {
+    let pending = ledger.evidence().rows().into_iter().filter_map(|item| {
+        if !matches!(item.state, EvidenceState::Waiting | EvidenceState::GivenUp) {
             return None;
         }
-        let node = kept.offender?;
-        let what = if kept.kind == EvidenceKind::DoubleVote {
+        let node = item.offender?;
+        let what = if item.kind == EvidenceKind::DoubleVote {
             "votes"
         } else {
             "headers"
         };
-        let evidence = format!("two {what} at height {}", kept.height);
+        let evidence = format!("two {what} at height {}", item.height);
         Some(row(
             node,
             "equivocation",

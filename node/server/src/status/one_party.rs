@@ -34,8 +34,8 @@ pub(super) fn sole_powers(
     Ok(powers)
 }
 
-/// An account that reaches the quorum passes a proposal if nobody else votes. One with half of the
-/// power always does.
+/// Returns whether a genesis operator can pass a proposal alone. An account that reaches the quorum
+/// can if nobody else votes, and one with half of the power always can.
 fn can_founder_pass_vote(state: &dyn StateRead, genesis: &Genesis) -> Result<bool, StateError> {
     let needed_ppm = query::parameter(state, Parameter::QuorumPpm)?.min(PPM / 2);
     let total = query::totals(state)?.voting_power();

@@ -23,14 +23,14 @@ impl ApiState {
     /// make all healthy nodes fail their readiness probes too.
     pub(crate) fn not_ready(&self) -> Vec<ReportedProblem> {
         let ledger = self.ledger();
-        let mut missing = about(Kind::Behind, self.halt());
+        let mut missing = problems_of_kind(Kind::Behind, self.halt());
 
         let readable = ledger
             .reader()
             .read(|state| query::validator_set(state))
             .and_then(|_| ledger.reader().read(|state| query::members(state)));
         match readable.and_then(|_| ledger.reader().outdated()) {
-            Ok(outdated) => missing.extend(about(
+            Ok(outdated) => missing.extend(problems_of_kind(
                 Kind::Upgrade,
                 outdated.map(|outdated| outdated.to_string()),
             )),
@@ -42,12 +42,16 @@ impl ApiState {
             )),
         }
 
-        missing.extend(about(Kind::Disk, ledger.disk().refusal()));
-        missing.extend(about(Kind::NotReady, ledger.trust().checkpoint_warning()));
+        missing.extend(problems_of_kind(Kind::Disk, ledger.disk().refusal()));
+        missing.extend(problems_of_kind(
+            Kind::NotReady,
+            ledger.trust().checkpoint_warning(),
+        ));
 
         let members = self.served_members();
-        // `join` and `doctor` print a pause. The validators on this node's old ledger say nothing
-        // about an outage.
+        // Check for a pending recovery or snapshot before an outage. In those cases this node's
+        // ledger is outdated, so its validator set is no evidence of an outage. `join` and `doctor`
+        // print the `Paused` problem.
         if let Some(question) = ledger.trust().branch().question() {
             missing.push((Kind::Paused, question));
         } else if let Some(warning) = ledger.trust().snapshot_warning()
@@ -60,15 +64,15 @@ impl ApiState {
                 None => missing.push((Kind::Paused, outage)),
             }
         } else if let Some(stalled) = ledger.health().stalled() {
-            missing.extend(about(Kind::Unreachable, self.unreached()));
+            missing.extend(problems_of_kind(Kind::Unreachable, self.unreached_hint()));
             missing.push((Kind::Behind, stalled));
         }
 
         match self.member() {
             Ok(member) => {
-                missing.extend(about(Kind::NotReady, member.mesh.not_ready()));
+                missing.extend(problems_of_kind(Kind::NotReady, member.mesh.not_ready()));
                 if !member.arrival.warm_up().was_formed {
-                    missing.extend(about(Kind::NotReady, self.unformed(member)));
+                    missing.extend(problems_of_kind(Kind::NotReady, self.unformed(member)));
                 }
             }
             Err(_) if self.node().is_some() => missing.push((
@@ -88,7 +92,7 @@ impl ApiState {
     fn halt(&self) -> Option<String> {
         let ledger = self.ledger();
         let reason = ledger.halt_state().reason()?;
-        // A recovery has been made, and the question names the command.
+        // Add no remedy if a recovery awaits acceptance, because its own message names the command.
         if ledger.trust().branch().question().is_some() {
             return Some(reason);
         }
@@ -159,8 +163,8 @@ impl ApiState {
         ))
     }
 
-    /// Returns the members without those that this node refuses, because it cannot see whether
-    /// they are online.
+    /// Returns the members, except those that this node refuses. It cannot tell whether those are
+    /// online.
     fn served_members(&self) -> Vec<MemberRow> {
         let refused = self.ledger().reader().refused_members().unwrap_or_default();
         let mut members = crate::mesh::members::rows(self).unwrap_or_default();
@@ -199,7 +203,7 @@ impl ApiState {
 
     /// Returns a troubleshooting hint if fewer than a quorum of validators are connected. The usual
     /// cause is that a validator's address has changed. An ordinary node needs only one hub.
-    fn unreached(&self) -> Option<String> {
+    fn unreached_hint(&self) -> Option<String> {
         let hubs = self.ledger().reader().shared_roster().hubs();
         if hubs.is_ordinary() {
             let hint = "no hub is connected: if this machine is online, its hubs' addresses may \
@@ -231,7 +235,8 @@ impl ApiState {
     /// Returns the problems that do not affect readiness, except a slow disk.
     pub(crate) fn warnings(&self) -> Vec<ReportedProblem> {
         let health = self.ledger().health();
-        // A private mesh may report an outage in place of the stall.
+        // Skip a warning that repeats the stall in `not_ready`. A private mesh keeps it, because
+        // `not_ready` may report an outage instead of the stall.
         let is_stall_shown = !self
             .ledger()
             .reader()
@@ -241,46 +246,52 @@ impl ApiState {
         let silent = health
             .silent()
             .filter(|reason| !is_stall_shown || health.stalled().as_ref() != Some(reason));
-        let mut warnings = about(Kind::Validator, silent);
+        let mut warnings = problems_of_kind(Kind::Validator, silent);
 
-        warnings.extend(about(Kind::Unreachable, self.refused_members()));
+        warnings.extend(problems_of_kind(Kind::Unreachable, self.refused_members()));
         let members = self.served_members();
         // An offline member has its own alert.
         if members
             .iter()
             .all(|member| member.is_online || member.is_temporary)
         {
-            warnings.extend(about(
+            warnings.extend(problems_of_kind(
                 Kind::Validator,
                 self.ledger().health().missing_votes(),
             ));
         }
         if ledger_outage(&members).is_none() && self.ledger().trust().branch().question().is_none()
         {
-            warnings.extend(about(Kind::Unreachable, self.fork(&members)));
+            warnings.extend(problems_of_kind(Kind::Unreachable, self.fork(&members)));
         }
 
-        warnings.extend(about(
+        warnings.extend(problems_of_kind(
             Kind::Disk,
             mesh30k_runtime::losses::warning(self.ledger().disk().path()),
         ));
-        warnings.extend(about(Kind::Validator, self.possible_fork(&members)));
-        warnings.extend(about(
+        warnings.extend(problems_of_kind(
+            Kind::Validator,
+            self.possible_fork(&members),
+        ));
+        warnings.extend(problems_of_kind(
             Kind::Unreachable,
             self.ledger().trust().branch().removal_warning(),
         ));
-        warnings.extend(about(
+        warnings.extend(problems_of_kind(
             Kind::Upgrade,
             self.ledger().reader().upgrade_warning(),
         ));
-        warnings.extend(about(Kind::Unreachable, super::slowness::links(self)));
+        warnings.extend(problems_of_kind(
+            Kind::Unreachable,
+            super::slowness::links(self),
+        ));
         let copy = self
             .copy_report()
             .and_then(|report| report.warning(clock::monotonic()));
-        warnings.extend(about(Kind::Unreachable, copy));
+        warnings.extend(problems_of_kind(Kind::Unreachable, copy));
         warnings.extend(crate::mesh::versions::warnings(self, &members));
         let now = TimeMs(clock::wall_ms());
-        warnings.extend(about(
+        warnings.extend(problems_of_kind(
             Kind::Feed,
             self.grid().into_iter().flat_map(|grid| grid.warnings(now)),
         ));
@@ -288,16 +299,16 @@ impl ApiState {
         let Ok(member) = self.member() else {
             return warnings;
         };
-        warnings.extend(about(Kind::Down, member.mesh.gone()));
-        warnings.extend(about(Kind::Model, member.gateway.alerts(now)));
-        warnings.extend(about(
+        warnings.extend(problems_of_kind(Kind::Down, member.mesh.gone()));
+        warnings.extend(problems_of_kind(Kind::Model, member.gateway.alerts(now)));
+        warnings.extend(problems_of_kind(
             Kind::Arrival,
             timing_attack(member.arrival.warm_up().locked),
         ));
         if member.arrival.warm_up().was_formed {
             // Measuring the links of a new agent is routine and needs no action, so it is not a
             // warning.
-            warnings.extend(about(Kind::Mesh, member.mesh.unformed()));
+            warnings.extend(problems_of_kind(Kind::Mesh, member.mesh.unformed()));
         }
         warnings
     }
@@ -348,7 +359,7 @@ impl ApiState {
         {
             let members = self.served_members().into_iter();
             let names = members
-                .filter(|it| !it.is_online && !it.is_temporary)
+                .filter(|member| !member.is_online && !member.is_temporary)
                 .map(|member| member.name)
                 .collect();
             return Outage {
@@ -397,7 +408,10 @@ impl ApiState {
     }
 }
 
-fn about(kind: Kind, sentences: impl IntoIterator<Item = String>) -> Vec<ReportedProblem> {
+fn problems_of_kind(
+    kind: Kind,
+    sentences: impl IntoIterator<Item = String>,
+) -> Vec<ReportedProblem> {
     sentences
         .into_iter()
         .map(|sentence| (kind, sentence))

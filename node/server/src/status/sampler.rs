@@ -17,7 +17,7 @@ use super::usage::UsageReading;
 use crate::http::extract::Params;
 use crate::state::{ApiState, Member};
 
-/// Interval between samples. The shortest step of a trend has three.
+/// Interval between samples. The shortest step of a trend contains three samples.
 const SAMPLE_EVERY: Duration = Duration::from_secs(20);
 /// The trends are saved after this many samples (ten minutes), and at shutdown.
 const SAMPLES_PER_SAVE: usize = 30;
@@ -136,7 +136,7 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
         let intensity = state
             .ledger()
             .reader()
-            .read(|it| query::intensity(it, query::location(it, &node.record)?.zone));
+            .read(|view| query::intensity(view, query::location(view, &node.record)?.zone));
         Some(intensity.ok()?.mg_per_kwh)
     });
     let kwh_per_minute = (now.energy_j - before.energy_j) / JOULES_PER_KWH / minutes;

@@ -17,7 +17,7 @@ const SLOW_ROUND_TRIP: Duration = Duration::from_millis(500);
 
 /// Reports this node's disk.
 pub(super) fn disk(state: &ApiState) -> Option<String> {
-    // If a write hangs, its fsync never starts.
+    // Also count a pending write. If a write hangs, its fsync never starts.
     let mut time = state.ledger().reader().store().sync_time();
     time.running = time.running.max(disk_wait());
     slow_disk(time)

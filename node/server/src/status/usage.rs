@@ -48,9 +48,9 @@ impl UsageWindow {
 
         // Blocks that a node fetches to catch up are not its usual traffic.
         let elapsed_ms = now.monotonic.since_ms(before.monotonic);
-        let has_caught_up =
+        let was_catching_up =
             now.block_time.since_ms(before.block_time) > elapsed_ms.saturating_add(CATCH_UP_MS);
-        if !before.is_ready || !now.is_ready || has_caught_up {
+        if !before.is_ready || !now.is_ready || was_catching_up {
             return;
         }
 

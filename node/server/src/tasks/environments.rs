@@ -14,7 +14,7 @@ use crate::http::problem::ApiError;
 use crate::routes::Routes;
 use crate::state::ApiState;
 
-/// Leaves room for JSON's escapes.
+/// Maximum size of a request. It is twice the limit of an environment, to allow for JSON escapes.
 const REQUEST_BYTES_MAX: usize = 2 * ENVIRONMENT_BYTES_MAX as usize;
 
 pub(crate) fn routes() -> Routes {

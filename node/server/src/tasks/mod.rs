@@ -99,8 +99,8 @@ async fn submit(
             "only the node sets `callers`; remove it",
         ));
     }
-    // A client may delay its body until its token, and with it the token's name and limits, is
-    // gone.
+    // Check the token again. A client can delay its body until the token is revoked, and the
+    // token's name and limits would then no longer apply.
     if let Payer::Token(token) = caller.payer()
         && state.tokens().job_rights(token).is_none()
     {
@@ -136,8 +136,8 @@ async fn submit(
     Ok(Json(task.status()))
 }
 
-/// Refuses what would give a login access to the owner's machine. The owner's CLI writes to a
-/// task's output directory, and reads the environment variables that its secrets name.
+/// Refuses a task that would give a dashboard login access to the owner's machine. The owner's CLI
+/// writes to a task's output directory, and reads the environment variables that its secrets name.
 fn check_login_task(spec: &TaskSpec) -> Result<(), ApiError> {
     let action = if matches!(spec.program, Program::Native(_)) {
         "run native programs"
@@ -202,14 +202,15 @@ async fn retry(
         Caller::Login | Caller::Job { .. } => login_retry(&task, &request)?,
     };
 
-    // The CLI reads the variables that the task names, so another person could otherwise obtain the
-    // owner's.
+    // The CLI fills in secrets from the environment variables that the task names. Retrying another
+    // person's task would therefore hand the owner's variables to that person.
     if !caller.may_enter_jobs_of(task.submitter()) && !request.secrets.is_empty() {
         return Err(ApiError::conflict(
             "the task needs secrets, so only the person who submitted it can retry it",
         ));
     }
-    // A client that disconnects must not leave secrets behind for a task that never starts.
+    // Detach the retry. If a disconnect cancelled it halfway, its secrets would stay stored for a
+    // task that never starts.
     let tasks = state.member()?.tasks.clone();
     let retried = task.clone();
     detached(async move { tasks.retry(&retried, request).await }).await??;
@@ -218,12 +219,12 @@ async fn retry(
 
 /// Builds a login's retry, which repeats a task as it was submitted. A request that asks for
 /// anything else is refused.
-fn login_retry(task: &Task, asked: &RetryRequest) -> Result<RetryRequest, ApiError> {
+fn login_retry(task: &Task, request: &RetryRequest) -> Result<RetryRequest, ApiError> {
     let unchanged = RetryRequest {
-        failed: asked.failed,
+        failed: request.failed,
         ..RetryRequest::default()
     };
-    if *asked == unchanged && task.may_be_retried_by_login() {
+    if *request == unchanged && task.may_be_retried_by_login() {
         return Ok(unchanged);
     }
 

@@ -200,8 +200,9 @@ pub(super) async fn acknowledge(
     Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }
 
-/// Another person still needs an output that the owner has looked at. The owner does read for apps
-/// and revoked tokens, whose outputs could otherwise never be released.
+/// Returns whether the caller may mark the task's outputs as read, which lets the node release
+/// them. The owner may not do so for another person, who still needs them. The owner may for apps
+/// and revoked tokens, whose outputs would otherwise never be released.
 fn may_mark_read(caller: Caller, task: &Task) -> bool {
     caller.is_same_person(task.submitter()) || !task.has_valid_submitter()
 }

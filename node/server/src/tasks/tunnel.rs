@@ -31,14 +31,16 @@ impl FromRequestParts<ApiState> for Upgrade {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &ApiState) -> Result<Self, ApiError> {
-        let is_wanted = parts
+        let is_requested = parts
             .headers
             .get(header::UPGRADE)
             .is_some_and(|protocol| protocol == UPGRADE_PROTOCOL);
-        let upgrade = parts.extensions.remove().filter(|_| is_wanted).map(Self);
-        upgrade.ok_or_else(|| {
-            ApiError::bad_request(format!("send the header `Upgrade: {UPGRADE_PROTOCOL}`"))
-        })
+        match parts.extensions.remove() {
+            Some(upgrade) if is_requested => Ok(Self(upgrade)),
+            _ => Err(ApiError::bad_request(format!(
+                "send the header `Upgrade: {UPGRADE_PROTOCOL}`"
+            ))),
+        }
     }
 }
 
@@ -67,7 +69,8 @@ pub(super) async fn open(
     let tokens = state.tokens().clone();
     let relayed = async move {
         let client = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
-        // The task outlives a rotation of its token, but the holder of the old secret must leave.
+        // Close the tunnel if its token is rotated. The task continues, but the old secret must
+        // lose access.
         tunnel
             .splice(client, || {
                 caller.has_owner_rights() || tokens.spender(token(&headers)).is_some()
@@ -87,7 +90,8 @@ pub(super) async fn open(
     Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
 }
 
-/// The node's owner sees every task, but another person's job has that person's secrets.
+/// Returns the task if the caller may connect to its jobs. The node's owner sees every task, but
+/// may not enter another person's job, which holds that person's secrets.
 fn own_task(state: &ApiState, caller: Caller, id: &str) -> Result<Task, ApiError> {
     let task = find(state, caller, id)?;
     if !caller.may_enter_jobs_of(task.submitter()) {
@@ -99,8 +103,8 @@ fn own_task(state: &ApiState, caller: Caller, id: &str) -> Result<Task, ApiError
 }
 
 fn problem(Failure { code, detail, .. }: Failure) -> ApiError {
-    let may_pass = matches!(code, FailureCode::Busy | FailureCode::Unavailable);
-    let problem = if may_pass {
+    let is_transient = matches!(code, FailureCode::Busy | FailureCode::Unavailable);
+    let problem = if is_transient {
         ApiError::unavailable(detail)
     } else {
         ApiError::conflict(detail)

@@ -19,10 +19,10 @@ use crate::status::current_status;
 
 pub(super) async fn answer(
     State(state): State<ApiState>,
-    Params(which): Params<LateParams>,
+    Params(params): Params<LateParams>,
 ) -> Result<Json<Diagnosis>, ApiError> {
     let member = state.member()?;
-    let report = match which.event {
+    let report = match params.event {
         Some(id) => member.arrival.report(id),
         None => member.arrival.last_ended_action(),
     };
@@ -30,7 +30,7 @@ pub(super) async fn answer(
     let begin = |event: EventId, target: TimeUs| {
         DiagnosisBuilder::new(Arrival, format!("event {event} at {}", target.to_ms()))
     };
-    let mut why = match (report, missed::gather(member, which.event).await) {
+    let mut why = match (report, missed::gather(member, params.event).await) {
         (Some(report), own)
             if own
                 .as_ref()
@@ -148,15 +148,18 @@ fn why_absent(event: &EventReport) -> String {
         .iter()
         .filter(|row| !row.has_acted())
         .filter_map(|row| row.miss.as_ref());
-    let known: Vec<_> = misses
-        .filter(|it| !matches!(it.reason, MissReason::NoAnswer | MissReason::Conflict))
+    let explained: Vec<_> = misses
+        .filter(|miss| !matches!(miss.reason, MissReason::NoAnswer | MissReason::Conflict))
         .collect();
-    let distinct: BTreeSet<String> = known.iter().map(|miss| miss.reason.to_string()).collect();
+    let distinct: BTreeSet<String> = explained
+        .iter()
+        .map(|miss| miss.reason.to_string())
+        .collect();
     let reasons = Vec::from_iter(distinct).join(", ");
 
-    if known.is_empty() {
+    if explained.is_empty() {
         "did not act".to_owned()
-    } else if (known.len() as u64) < event.transit.saturating_sub(event.no_answer) {
+    } else if (explained.len() as u64) < event.transit.saturating_sub(event.no_answer) {
         format!("did not act, for reasons that include: {reasons}")
     } else {
         format!("did not act: {reasons}")

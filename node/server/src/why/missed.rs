@@ -62,8 +62,8 @@ pub(super) async fn gather(member: &Member, named: Option<EventId>) -> Option<Pa
     let unheard = last
         .filter(|row| heard.iter().all(|own| own.event != row.event))
         .map(Participation::Unheard);
-    let known = heard.into_iter().map(Participation::Heard).chain(unheard);
-    known
+    let candidates = heard.into_iter().map(Participation::Heard).chain(unheard);
+    candidates
         .filter(|own| own.target() <= now && named.is_none_or(|id| id == own.event()))
         .max_by_key(Participation::target)
 }

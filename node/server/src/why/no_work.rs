@@ -58,7 +58,7 @@ struct Rank {
 
 pub(super) async fn answer(
     State(state): State<ApiState>,
-    Params(which): Params<NoWorkParams>,
+    Params(params): Params<NoWorkParams>,
 ) -> Result<Json<Diagnosis>, ApiError> {
     let status = current_status(&state);
     let Ok(member) = state.member() else {
@@ -72,12 +72,13 @@ pub(super) async fn answer(
         .mesh
         .refresh(|sector| sectors.contains(&sector))
         .await;
-    let own = own_agents(member, which.agent.as_deref())?;
+    let own = own_agents(member, params.agent.as_deref())?;
 
     let covers = |alert: &Finding| {
-        alert
-            .scope
-            .is_some_and(|scope| own.iter().any(|one| scope.covers(one.id, one.cluster)))
+        alert.scope.is_some_and(|scope| {
+            own.iter()
+                .any(|agent| scope.covers(agent.id, agent.cluster))
+        })
     };
     let mut why = DiagnosisBuilder::from_alerts(FindingKind::Work, &status, |alert| {
         blocks_readiness(alert) || covers(alert)
@@ -93,7 +94,7 @@ pub(super) async fn answer(
     let now = member.mesh.now();
     let agents: Vec<_> = own
         .iter()
-        .map(|one| (one.id, registry.state(one.id, now)))
+        .map(|agent| (agent.id, registry.state(agent.id, now)))
         .collect();
     let active = agents
         .iter()
@@ -143,7 +144,7 @@ fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, 
             .find(|row| row.agent == agent.id)
             .map(|row| row.name.to_string())
     };
-    let is_meant = |agent: &&AgentRecord| {
+    let is_selected = |agent: &&AgentRecord| {
         named.is_none_or(|named| {
             agent.id.to_string() == named || name_of(agent).as_deref() == Some(named)
         })
@@ -151,7 +152,7 @@ fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, 
 
     let mut own: Vec<AgentRecord> = roster
         .hosted_by(member.mesh.me())
-        .filter(is_meant)
+        .filter(is_selected)
         .copied()
         .collect();
     if named.is_some() && own.is_empty() {
@@ -164,10 +165,10 @@ fn own_agents(member: &Member, named: Option<&str>) -> Result<Vec<AgentRecord>, 
     let now = member.mesh.now();
     let is_quarantined =
         |agent: &AgentRecord| registry.state(agent.id, now) == Some(AgentState::Quarantined);
-    own.retain(|it| {
-        it.capabilities.contains(Capabilities::COMPUTE)
-            || name_of(it).is_some()
-            || is_quarantined(it)
+    own.retain(|agent| {
+        agent.capabilities.contains(Capabilities::COMPUTE)
+            || name_of(agent).is_some()
+            || is_quarantined(agent)
     });
     Ok(own)
 }
@@ -182,6 +183,7 @@ async fn conviction(member: &Member, agent: AgentId) -> Option<ConflictRow> {
         .conflicts
         .list(None, filter)
         .await
+        .inspect_err(|error| tracing::debug!(%error, %agent, "failed to list an agent's conflicts"))
         .ok()?
         .conflicts
         .into_iter()
@@ -231,7 +233,7 @@ async fn rank(member: &Member, agent: Arc<Record>) -> Rank {
 
 fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
     if let Some(offer) = &facts.offer {
-        backs_off(why, offer);
+        explain_offer(why, offer);
     }
     if facts.agents.is_empty() {
         return why.cause_with_remedy(
@@ -251,7 +253,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
         );
     }
 
-    unfit(why, &facts.agents);
+    explain_ineligible(why, &facts.agents);
     if let Some(row) = &facts.conviction {
         let conflict = &row.case.conflict;
         let id = row.id();
@@ -273,7 +275,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
         );
     }
 
-    let has_demand = demand(why, facts);
+    let has_demand = explain_demand(why, facts);
     let Some(Rank {
         agent,
         competitors,
@@ -320,7 +322,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
 }
 
 /// Describes the demand for work in the mesh. Returns `false` if there is none.
-fn demand(why: &mut DiagnosisBuilder, facts: &Facts) -> bool {
+fn explain_demand(why: &mut DiagnosisBuilder, facts: &Facts) -> bool {
     if !facts.kind.is_work_paid() {
         why.note(
             "Members choose a host for each task. This shows how much each one has run:",
@@ -345,8 +347,9 @@ fn demand(why: &mut DiagnosisBuilder, facts: &Facts) -> bool {
     has_demand
 }
 
-/// Says what the node offers. It is a cause if requesters cannot use the node, or avoid it.
-fn backs_off(
+/// Describes the node's resource offer. The offer counts as a cause if it makes requesters skip or
+/// avoid the node.
+fn explain_offer(
     why: &mut DiagnosisBuilder,
     ResourceOffer {
         state,
@@ -384,7 +387,7 @@ fn backs_off(
 }
 
 /// Adds causes for the agents that are ineligible for tasks, one cause per registry state.
-fn unfit(why: &mut DiagnosisBuilder, agents: &[(AgentId, Option<AgentState>)]) {
+fn explain_ineligible(why: &mut DiagnosisBuilder, agents: &[(AgentId, Option<AgentState>)]) {
     let states = [
         (
             Some(AgentState::Quarantined),
@@ -409,11 +412,11 @@ fn unfit(why: &mut DiagnosisBuilder, agents: &[(AgentId, Option<AgentState>)]) {
     ];
 
     for (state, words, command) in states {
-        let mut alike = agents.iter().filter(|agent| agent.1 == state);
-        let Some((first, _)) = alike.next() else {
+        let mut matching = agents.iter().filter(|agent| agent.1 == state);
+        let Some((first, _)) = matching.next() else {
             continue;
         };
-        let more = match alike.count() {
+        let more = match matching.count() {
             0 => String::new(),
             more => format!(" (and {more} more of this node's {} agents)", agents.len()),
         };

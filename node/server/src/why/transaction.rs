@@ -16,23 +16,23 @@ pub(super) async fn answer(
     State(state): State<ApiState>,
     Segment(id): Segment<TxId>,
 ) -> Result<Json<Diagnosis>, ApiError> {
-    let found = state
+    let status = state
         .ledger()
         .transactions()
         .wait_final(&id, std::time::Duration::ZERO)
         .await;
-    let found = found.map_err(|error| ApiError::internal(&error))?;
+    let status = status.map_err(|error| ApiError::internal(&error))?;
     let mut why =
         DiagnosisBuilder::from_alerts(FindingKind::Transaction, &current_status(&state), |alert| {
-            !matches!(found, TxStatus::Final(..)) && blocks_finality(alert)
+            !matches!(status, TxStatus::Final(..)) && blocks_finality(alert)
         });
-    explain(&mut why, id, &found);
+    explain(&mut why, id, &status);
     Ok(Json(why.build()))
 }
 
-fn explain(why: &mut DiagnosisBuilder, id: TxId, found: &TxStatus) {
+fn explain(why: &mut DiagnosisBuilder, id: TxId, status: &TxStatus) {
     let receipt = format!("mesh30k wallet receipt {id}");
-    match found {
+    match status {
         TxStatus::Unknown => why.cause_with_remedy(
             "The transaction is not in this node's mempool or stored blocks.",
             "Query the node that it was sent to. If that node has no record of it either, the \

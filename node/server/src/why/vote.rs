@@ -31,13 +31,13 @@ struct Attempt {
 
 pub(super) async fn answer(
     State(state): State<ApiState>,
-    Params(whose): Params<VoteParams>,
+    Params(params): Params<VoteParams>,
 ) -> Result<Json<Diagnosis>, ApiError> {
     let ledger = state.ledger().reader().clone();
-    let last_try = blocking(move || last_try(&ledger, whose))
+    let last_attempt = blocking(move || last_attempt(&ledger, params))
         .await?
         .map_err(|error| ApiError::internal(&error))?;
-    let row = gov::detail(&state, whose.proposal, vec![whose.account])
+    let row = gov::detail(&state, params.proposal, vec![params.account])
         .await?
         .row;
 
@@ -49,15 +49,15 @@ pub(super) async fn answer(
         DiagnosisBuilder::from_alerts(FindingKind::Vote, &current_status(&state), |alert| {
             !has_voted && blocks_finality(alert)
         });
-    explain(&mut why, &row, last_try.as_ref());
+    explain(&mut why, &row, last_attempt.as_ref());
     Ok(Json(why.build()))
 }
 
-fn last_try(ledger: &LedgerReader, whose: VoteParams) -> Result<Option<Attempt>, StoreError> {
-    for (height, index) in ledger.store().history(&whose.account, HISTORY_MAX)? {
+fn last_attempt(ledger: &LedgerReader, params: VoteParams) -> Result<Option<Attempt>, StoreError> {
+    for (height, index) in ledger.store().history(&params.account, HISTORY_MAX)? {
         if let Some((signed, outcome)) = ledger.store().executed(height, index)?
-            && signed.tx.account == whose.account
-            && matches!(&signed.tx.op, Operation::Vote(vote) if vote.proposal == whose.proposal)
+            && signed.tx.account == params.account
+            && matches!(&signed.tx.op, Operation::Vote(vote) if vote.proposal == params.proposal)
         {
             return Ok(Some(Attempt {
                 id: signed.id(),
@@ -69,15 +69,15 @@ fn last_try(ledger: &LedgerReader, whose: VoteParams) -> Result<Option<Attempt>,
     Ok(None)
 }
 
-fn explain(why: &mut DiagnosisBuilder, row: &ProposalRow, last_try: Option<&Attempt>) {
+fn explain(why: &mut DiagnosisBuilder, row: &ProposalRow, last_attempt: Option<&Attempt>) {
     for voter in &row.voters {
-        own_vote(why, row, voter);
+        explain_vote(why, row, voter);
     }
     if let Some(Attempt {
         id,
         height,
         outcome,
-    }) = last_try
+    }) = last_attempt
     {
         let receipt = format!("mesh30k wallet receipt {id}");
         if outcome.is_executed() {
@@ -92,10 +92,10 @@ fn explain(why: &mut DiagnosisBuilder, row: &ProposalRow, last_try: Option<&Atte
             );
         }
     }
-    standing(why, row);
+    explain_tally(why, row);
 }
 
-fn own_vote(why: &mut DiagnosisBuilder, row: &ProposalRow, voter: &VoterRow) {
+fn explain_vote(why: &mut DiagnosisBuilder, row: &ProposalRow, voter: &VoterRow) {
     let ProposalRow {
         proposal,
         voting_ends,
@@ -151,7 +151,7 @@ fn own_vote(why: &mut DiagnosisBuilder, row: &ProposalRow, voter: &VoterRow) {
 }
 
 /// Describes the tally, and what an active proposal needs to pass.
-fn standing(why: &mut DiagnosisBuilder, row: &ProposalRow) {
+fn explain_tally(why: &mut DiagnosisBuilder, row: &ProposalRow) {
     let ProposalRow {
         proposal,
         status,

@@ -53,7 +53,8 @@ impl NamePattern {
         &self.0
     }
 
-    /// Backtracks only to the latest `*`, so the time is at most the product of the two lengths.
+    /// Returns whether `name` matches the pattern. Backtracks only to the latest `*`, so the time
+    /// is at most the product of the two lengths.
     fn matches(&self, name: &str) -> bool {
         let mut pattern = self.0.chars();
         let mut rest = name.chars();
@@ -67,7 +68,7 @@ impl NamePattern {
 
             match (wanted, rest.next(), &mut latest_star) {
                 (_, None, _) => return wanted.is_none(),
-                (Some(wanted), Some(found), _) if wanted == '?' || wanted == found => {}
+                (Some(wanted), Some(actual), _) if wanted == '?' || wanted == actual => {}
                 (_, _, None) => return false,
                 (_, _, Some((after_star, unmatched))) => {
                     // Let the latest `*` match one more character, and try again.

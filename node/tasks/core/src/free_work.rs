@@ -54,7 +54,7 @@ impl Outbox {
         // Work of different grid intensities shares a batch only when the outbox is crowded.
         let is_crowded = self.0.len() >= EXACT_BATCHES_MAX;
         let fitting = self.0.iter_mut().rfind(|batch| {
-            takes(batch, &work)
+            can_merge(batch, &work)
                 && (is_crowded || batch.intensity_mg_per_kwh == work.intensity_mg_per_kwh)
         });
         if let Some(batch) = fitting {
@@ -91,7 +91,7 @@ fn bounded(work: RecordFreeWork) -> RecordFreeWork {
 }
 
 /// Returns whether `work` may be added to `batch`.
-fn takes(batch: &RecordFreeWork, work: &RecordFreeWork) -> bool {
+fn can_merge(batch: &RecordFreeWork, work: &RecordFreeWork) -> bool {
     batch.batch == UNSEALED
         && batch_key(batch) == batch_key(work)
         && batch.parts.saturating_add(work.parts) <= RecordFreeWork::PARTS_MAX

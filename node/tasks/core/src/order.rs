@@ -68,8 +68,8 @@ pub struct Quote {
 }
 
 impl Quote {
-    /// The quote in an offer for other work than WASI jobs. A valid quote at rate 0 would buy such
-    /// jobs for nothing.
+    /// The placeholder quote in an offer for anything but WASI jobs. It is expired, because a valid
+    /// quote at rate 0 would buy WASI jobs for nothing.
     pub const EXPIRED: Self = Self {
         rate: Uftns(0),
         expires: TimeMs(0),

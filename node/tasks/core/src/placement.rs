@@ -99,8 +99,8 @@ pub enum PlacementError {
 }
 
 impl PlacementError {
-    /// Names one of `agents` that is not active. It is a quarantined agent only if no other may
-    /// come back by itself.
+    /// Returns an error that names one inactive agent of `agents`. It prefers an agent that may
+    /// come back by itself to a quarantined one.
     pub fn inactive(
         registry: &RegistryView,
         agents: &[Arc<Record>],
@@ -188,8 +188,9 @@ pub enum Order<'a> {
     /// By the speed, reliability and price that the hosts report. Only a private mesh trusts these
     /// reports.
     Reported,
-    /// By the impedance that the requester believes. Similar hosts come in an order that is drawn
-    /// for the requester, each with its cheapest agent first.
+    /// By the impedance that the requester has [observed](Observed). Hosts in the same tier come in
+    /// a pseudorandom order that differs for each requester, each host with its cheapest agent
+    /// first.
     Believed {
         requester: NodeId,
         observed: &'a dyn Fn(&Record) -> Observed,
@@ -237,18 +238,18 @@ pub fn rank(
 
     // First remove the agents that must not work. Frozen agents stay until their own check, so that
     // the error can name the freeze.
-    keep(&mut agents, |record| {
+    remove_blocked(&mut agents, |record| {
         policy
             .of_agent(record.agent, record.capabilities)
             .map(PlacementError::Denied)
     })?;
-    keep(&mut agents, |record| {
+    remove_blocked(&mut agents, |record| {
         freezes
             .why(record.agent, record.cluster, now)
             .map(PlacementError::Frozen)
     })?;
     agents.retain(|record| registry.state(record.agent, now) == Some(AgentState::Active));
-    keep(&mut agents, |record| {
+    remove_blocked(&mut agents, |record| {
         health.manual_isolation(record.cluster).map(Into::into)
     })?;
 
@@ -312,13 +313,22 @@ fn avoid(agents: &mut Vec<Arc<Record>>, is_avoided: impl Fn(&Record) -> bool) {
 }
 
 /// Removes the agents that have an obstacle. If that removes the last agent, returns its obstacle.
-fn keep(
+fn remove_blocked(
     agents: &mut Vec<Arc<Record>>,
     obstacle: impl Fn(&Record) -> Option<PlacementError>,
 ) -> Result<(), PlacementError> {
-    let mut last = None;
-    agents.retain(|record| obstacle(record).map(|found| last = Some(found)).is_none());
-    last.filter(|_| agents.is_empty()).map_or(Ok(()), Err)
+    let mut last_error = None;
+    agents.retain(|record| match obstacle(record) {
+        Some(error) => {
+            last_error = Some(error);
+            false
+        }
+        None => true,
+    });
+    match last_error {
+        Some(error) if agents.is_empty() => Err(error),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]

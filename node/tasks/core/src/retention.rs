@@ -26,8 +26,8 @@ const HISTORY_MAX: Size = Size {
     parts: 120_000,
     bytes: 256 << 20,
 };
-/// The most recent failures that a sweep keeps in addition. Nobody can dismiss one, so they never
-/// refuse a new task.
+/// Maximum size of the recent failures that a sweep keeps in addition to the history. Users cannot
+/// dismiss a failure, so this limit never causes a new task to be refused.
 const FAILURES_MAX: Size = Size {
     tasks: 25_000,
     parts: 250_000,
@@ -39,7 +39,7 @@ const NEEDED_MAX: Size = Size {
     parts: 1_000_000,
     bytes: 2 << 30,
 };
-/// One token may have a quarter of them.
+/// One token may use a quarter of [`NEEDED_MAX`].
 const TOKEN_NEEDED_MAX: Size = Size {
     tasks: NEEDED_MAX.tasks / 4,
     parts: NEEDED_MAX.parts / 4,
@@ -103,10 +103,10 @@ pub struct Retention {
     admitted: Size,
 }
 
-/// The times at which to measure the age of tasks.
+/// Protects tasks from expiring early after a clock correction.
 ///
-/// A task that ends while the clock is slow seems old once the clock is corrected. But no task is
-/// older than one that was submitted before it.
+/// A task that ends while the clock is behind seems old once the clock is corrected. But a task
+/// cannot be older than one that was submitted before it, so the sequence numbers reveal this.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiryClock {
     now: TimeMs,
@@ -117,7 +117,8 @@ pub struct ExpiryClock {
 impl ExpiryClock {
     /// Takes the submissions of all tasks. `now` is the wall-clock time.
     pub fn new(submissions: impl Iterator<Item: Deref<Target = Submission>>, now: TimeMs) -> Self {
-        // A time from a fast clock would otherwise protect all later tasks until it has passed.
+        // Ignore times in the future. A clock that was ahead would otherwise protect all later
+        // tasks until that time.
         let recent = submissions
             .filter(|submission| submission.at <= now && now.since_ms(submission.at) <= RECENT_MS);
         Self {
@@ -225,7 +226,7 @@ impl Retention {
             ..Self::default()
         };
 
-        // A task that has waited for long is recent history when it ends.
+        // Sort by end time, so that a task that waited long in the queue counts as recent.
         tasks.sort_by_key(|task| Reverse(task.ended));
 
         // One oversized submission must not erase everyone's history.

@@ -548,9 +548,8 @@ impl TaskSpec {
             Program::Agent(_) if secrets.is_empty() => {}
             Program::Agent(_) => return Err(SpecError::AgentArguments),
         }
-        if let Some(mounts) = program
-            .mounts_mut()
-            .filter(|_| !self.options.after.is_empty())
+        if !self.options.after.is_empty()
+            && let Some(mounts) = program.mounts_mut()
         {
             // The inherited files need a mount too.
             mounts.push(Mount {
@@ -717,8 +716,9 @@ impl NativeProgram {
         }
     }
 
-    /// A person's work is not repeatable, so an interactive job always has checkpoints. Ranks
-    /// do not continue from theirs, but their user can save the files.
+    /// Returns the checkpoint policy of the jobs. An interactive job always has one, because a
+    /// person's work cannot be repeated. Ranks do not continue from their checkpoints, but their
+    /// user can save the files.
     fn checkpoint_policy(&self) -> Option<CheckpointPolicy> {
         let is_saved = self.connectivity.is_interactive();
         let default = is_saved.then_some(CheckpointPolicy {

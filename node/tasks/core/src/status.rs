@@ -340,8 +340,8 @@ impl TaskProgress {
 }
 
 impl TaskStatus {
-    /// Returns the state for a person, to whom "done" would mean that the required parts have
-    /// succeeded.
+    /// Returns the state to show to a user. Unlike `state`, it is `Failed` if a required part has a
+    /// non-zero exit code.
     pub fn outcome(&self) -> TaskState {
         let has_failed = self
             .group
@@ -417,8 +417,8 @@ impl Bill {
         }
     }
 
-    /// Adds a run that the task would not have needed at home. It adds to the emissions, but not to
-    /// the baseline.
+    /// Adds a run that would not have been needed on the user's own machine, such as a
+    /// verification. It adds to the emissions, but not to the baseline.
     pub(crate) fn add_extra_run(&mut self, footprint: Option<Footprint>) {
         self.extra_runs = self.extra_runs.saturating_add(1);
         let Some(footprint) = footprint else { return };

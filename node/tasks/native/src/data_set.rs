@@ -137,8 +137,8 @@ pub(crate) fn is_public(path: &Path, metadata: &fs::Metadata) -> bool {
     metadata.mode() & for_others == for_others && !has_secret_name(path)
 }
 
-/// Returns a private directory that `dir` contains or lies in. Data may lie in the home, but not in
-/// its settings.
+/// Returns a private directory that `dir` contains or lies in. A data set may lie in the home
+/// directory, but not in its hidden directories, except `.cache`.
 fn exposed_by(dir: &Path, closed: &[PathBuf], home: Option<&Path>) -> Option<PathBuf> {
     let top_in_home = home.and_then(|home| dir.strip_prefix(home).ok()?.iter().next());
     if top_in_home.is_some_and(|name| name.as_encoded_bytes().starts_with(b".") && name != ".cache")
@@ -147,14 +147,14 @@ fn exposed_by(dir: &Path, closed: &[PathBuf], home: Option<&Path>) -> Option<Pat
     }
 
     let closed = closed.iter().map(PathBuf::as_path);
-    let mut kept_out = closed
+    let mut protected = closed
         .clone()
         .chain(home)
         .chain(REPLACED_DIRS.map(Path::new))
         .chain(SYSTEM_DIRS.map(Path::new));
     let parent = closed.clone().find(|closed| dir.starts_with(closed));
     parent
-        .or_else(|| kept_out.find(|inner| inner.starts_with(dir)))
+        .or_else(|| protected.find(|inner| inner.starts_with(dir)))
         .map(Path::to_owned)
 }
 

@@ -105,7 +105,8 @@ impl GpuSet {
         Some(command)
     }
 
-    /// Returns the variables that select these GPUs. An unconfined job has nothing else to go by.
+    /// Returns the environment variables that select these GPUs. For an unconfined job, they are
+    /// the only restriction.
     pub fn variables(&self) -> BTreeMap<String, String> {
         let names = [
             (GpuVendor::Nvidia, "CUDA_VISIBLE_DEVICES"),

@@ -13,7 +13,8 @@ pub(crate) type Responder = oneshot::Sender<Result<FileAnswer, Failure>>;
 #[derive(Clone, Debug)]
 pub struct LiveFiles(mpsc::Sender<(FileQuery, Responder)>);
 
-/// The run's end of a [`LiveFiles`]. The default one gets no queries.
+/// The receiving end of a [`LiveFiles`], owned by the run. The default value never receives a
+/// query.
 #[derive(Debug)]
 pub struct FileQueries(pub(crate) mpsc::Receiver<(FileQuery, Responder)>);
 

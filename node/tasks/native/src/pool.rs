@@ -43,13 +43,14 @@ use crate::{DELEGATED_VARIABLE, suspend};
 
 /// A helper exits after it has been idle for one to two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Up to this many idle helpers are left to their tasks, so that tasks that take turns keep their
+/// Up to this many idle helpers stay reserved for their tasks, so that alternating tasks keep their
 /// sandboxes.
 const RESERVED_HELPERS_MAX: usize = 8;
-/// A helper hears of the use of a tunnel at most this often.
+/// A helper is told about the use of a tunnel at most this often.
 const USE_REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Tells the owner of a directory when no program can write there any more: its sender closes.
+/// A lease on a writable directory. The owner of the directory holds the sender, which closes once
+/// no program can write there any more.
 ///
 /// A run keeps its lease until it ends. If it is dropped, its helper keeps the lease until it has
 /// killed the program and exited.
@@ -58,11 +59,12 @@ pub(crate) type WriteLease = watch::Receiver<()>;
 pub(crate) struct HelperPool {
     command: Vec<OsString>,
     idle: Arc<Mutex<Vec<Helper>>>,
-    /// The last tasks whose helper went to another task.
+    /// The most recent tasks whose helper was reassigned to another task.
     evicted: Mutex<VecDeque<Hash>>,
 }
 
-/// The caller's means to steer a running part. A closed channel keeps its last value.
+/// The channels through which the caller controls a running part. A closed channel keeps its last
+/// value.
 pub(crate) struct Controls {
     pub(crate) suspended: watch::Receiver<bool>,
     pub(crate) stop: watch::Receiver<bool>,
@@ -92,7 +94,7 @@ impl Default for Controls {
     }
 }
 
-/// The controls that a helper already knows.
+/// The state of the controls that has already been sent to the helper.
 #[derive(Default)]
 struct Forwarded {
     is_suspended: bool,
@@ -155,8 +157,8 @@ impl HelperPool {
             ))
         };
 
-        // With the lowest priority, a held part could miss its start by seconds. Its helper gets
-        // that afterwards.
+        // With the lowest priority, a held part could miss its start by seconds. So it gets a
+        // helper with normal priority, which lowers that after the start.
         let mut helper = self
             .take(launch.is_foreign && !launch.is_held, launch.task)
             .map_err(broken)?;
@@ -199,13 +201,13 @@ impl HelperPool {
 
         // Otherwise, take over another task's helper, unless tasks keep evicting each other.
         let mut evicted = self.evicted.lock();
-        let takes_turns =
+        let is_alternating =
             task.is_some_and(|task| evicted.contains(&task)) && idle.len() < RESERVED_HELPERS_MAX;
         match idle
             .iter()
             .rposition(|helper| helper.is_foreign == is_foreign)
         {
-            Some(index) if !takes_turns => {
+            Some(index) if !is_alternating => {
                 let helper = idle.remove(index);
                 if let Some(task) = helper.task {
                     evicted.push_front(task);
@@ -350,7 +352,8 @@ impl Helper {
                 },
             };
 
-            // The helper reads no request while it writes the job's log to a hanging disk.
+            // Suspend the processes from here, because the helper reads no request while it is
+            // blocked writing the job's log to a hanging disk.
             if let (Request::Suspend(true), Some(tree)) = (&request, processes) {
                 suspend(tree);
             }

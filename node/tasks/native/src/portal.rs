@@ -1,4 +1,4 @@
-//! The node's way into a running sandbox, for the job's tunnels.
+//! The node's access to a running sandbox, for the job's tunnels.
 //!
 //! A socket stays in the network namespace in which it was created. So init creates sockets and
 //! terminals inside the sandbox and passes them out, and the node then reads and writes them
@@ -31,8 +31,8 @@ use tokio::time::timeout;
 
 use crate::protocol::{frame, receive};
 
-/// Time limit for one step inside the sandbox. With the steps before it, it stays within the setup
-/// time of a tunnel.
+/// Time limit for one step inside the sandbox. It is short enough that all steps together stay
+/// within the setup time of a tunnel.
 const STEP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A request to init. Its answer is a message with descriptors, and then a `Result<(), Failure>`.
@@ -66,7 +66,8 @@ struct Shared {
 
 #[derive(Default)]
 enum State {
-    /// Most runs stay here, so their helper never passes the socket.
+    /// Nobody has asked for the socket. Most runs stay in this state, so their helper never passes
+    /// it.
     #[default]
     Unused,
     Wanted,
@@ -216,7 +217,7 @@ impl Portal {
         );
     }
 
-    /// Takes the helper's answer to a request for the socket.
+    /// Stores the helper's answer to a request for the socket.
     pub(crate) fn provide(&self, socket: Result<OwnedFd, Failure>) {
         let register = |socket: OwnedFd| {
             rustix::io::ioctl_fionbio(&socket, true)?;
@@ -330,7 +331,7 @@ impl RunningShell {
     /// Sets the size of a terminal, whose foreground programs then get SIGWINCH.
     ///
     /// # Errors
-    /// Fails if `terminal` is none.
+    /// Fails if `terminal` is not a terminal.
     pub fn resize(terminal: &OwnedFd, size: WindowSize) -> io::Result<()> {
         Ok(tcsetwinsize(
             terminal,
@@ -351,7 +352,7 @@ async fn exchange(
 ) -> io::Result<(Vec<OwnedFd>, Result<(), Failure>, UnixStream)> {
     let (mut ours, theirs) = std::os::unix::net::UnixStream::pair()?;
     ours.set_nonblocking(true)?;
-    // The order is complete before init hears of it, so init never waits for the node.
+    // Write the whole order before passing the stream, so that init never waits for the node.
     ours.write_all(&frame(order)?)?;
     socket
         .async_io(Interest::WRITABLE, || {

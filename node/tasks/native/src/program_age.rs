@@ -1,8 +1,9 @@
-//! For how long a host's programs have been the same, which decides whether a cached result holds.
+//! Measures how long a host's programs have been unchanged, which decides whether a cached result
+//! is still valid.
 //!
 //! A job's hash covers what its requester sends, but not the host's files. The system directories
-//! are too large to examine, so only the programs count. `native.paths` holds data of any size, so
-//! a host that has it vouches for nothing.
+//! are too large to examine, so only the programs count. `native.paths` can hold data of any size,
+//! so a host that sets it reports no age.
 #![expect(
     clippy::disallowed_methods,
     reason = "the times of files are on the system clock"
@@ -20,10 +21,11 @@ use crate::enforcement::Confinement;
 use crate::runner::RunnerSettings;
 use crate::view;
 
-/// Records the settings that decide what jobs see. Its modification time says since when they hold.
+/// The file that records the settings that decide what jobs see. Its modification time is when they
+/// last changed.
 const SETTINGS_FILE: &str = "view";
 
-/// Returns since when the runners in this directory have shown jobs the same paths.
+/// Records the current settings, and returns when the paths that jobs see last changed.
 pub(crate) fn settings_changed_at(settings: &RunnerSettings) -> SystemTime {
     let file = settings.dir.join(SETTINGS_FILE);
     let search_path = std::env::var_os("PATH");
@@ -73,7 +75,7 @@ impl JobView {
     }
 }
 
-/// Unlike the modification time, an installer cannot set this.
+/// Returns the change time (ctime). Unlike the modification time, an installer cannot set it.
 fn changed_at(metadata: &Metadata) -> SystemTime {
     let seconds = u32::try_from(metadata.ctime().max(0)).unwrap_or(u32::MAX);
     UNIX_EPOCH + Duration::new(seconds.into(), metadata.ctime_nsec() as u32)

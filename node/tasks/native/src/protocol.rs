@@ -45,12 +45,12 @@ pub struct InputTree {
     pub files: BTreeMap<Hash, PathBuf>,
 }
 
-/// A data set or a cache: a directory of the host, and the place of the job's symbolic link to it.
+/// A data set or a cache: a directory of the host, and the path of the job's symbolic link to it.
 #[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HostLink {
     pub(crate) wanted: HostDir,
     pub(crate) target: HostPath,
-    /// Tells the directory from one that has replaced it.
+    /// Distinguishes the directory from one that has replaced it.
     pub(crate) inode: u64,
     /// Set if the directory is a cache, and therefore writable.
     pub(crate) quota: Option<CacheQuota>,
@@ -91,7 +91,7 @@ impl HostLink {
 /// Returns the directory whose listing has the given hash. It may block.
 pub type TreeSource = Arc<dyn Fn(&Hash) -> Result<InputTree, Failure> + Send + Sync>;
 
-/// The place of a part's output archive.
+/// The location of a part's output archive.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Archive {
     /// It has at most [`ARCHIVE_IN_MEMORY_BYTES_MAX`]. No file was created.
@@ -169,7 +169,7 @@ pub(crate) struct ProcessTree {
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(crate) enum Reply {
     Features(Features),
-    /// A held part needs only its start time.
+    /// A held part is ready, and waits for its start time.
     Ready,
     Started {
         boot_us: i64,
@@ -212,7 +212,7 @@ pub(crate) struct Launch {
     pub(crate) dir: HostPath,
     /// The path of the part's log files, without their extension.
     pub(crate) logs: HostPath,
-    /// Tells an environment from one that was deleted and built again at the same path.
+    /// Distinguishes an environment from one that was deleted and built again at the same path.
     pub(crate) environment_inode: Option<u64>,
     /// Needs bubblewrap.
     pub(crate) image: Option<ImageUse>,
@@ -235,7 +235,7 @@ pub(crate) struct Launch {
     pub(crate) connectivity: Connectivity,
     /// The part's index in its task.
     pub(crate) part: u32,
-    /// The same in a task with ranks, and otherwise 0.
+    /// Equals `part` in a task with ranks, and is otherwise 0.
     pub(crate) rank: u32,
     pub(crate) limits: Limits,
     /// Whether the program gets the lowest priority.
@@ -270,7 +270,7 @@ pub(crate) enum UnpackError {
     Other(Failure),
 }
 
-/// The helper's share of a [`Checkpointing`](crate::Checkpointing).
+/// The fields of a [`Checkpointing`](crate::Checkpointing) that the helper needs.
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(crate) struct CheckpointPlan {
     pub(crate) policy: CheckpointPolicy,
@@ -349,7 +349,7 @@ pub(crate) struct Limits {
     pub(crate) time_ms: Option<u64>,
     /// Stdout, stderr and the growth of the writable directories.
     pub(crate) written_bytes: Option<u64>,
-    /// The same, and a block for each new file and directory.
+    /// Like `written_bytes`, plus one block for each new file and directory.
     pub(crate) scratch_bytes: Option<u64>,
     /// The disk space that the program must leave free for the node.
     pub(crate) disk_reserve_bytes: u64,

@@ -318,15 +318,15 @@ impl Runner {
             return Ok(None);
         }
 
-        let known = self.0.commands.lock().get(command).cloned();
-        let known = known.filter(|known| {
-            file_version(&known.path).is_ok_and(|version| version == known.version)
+        let cached = self.0.commands.lock().get(command).cloned();
+        let cached = cached.filter(|cached| {
+            file_version(&cached.path).is_ok_and(|version| version == cached.version)
         });
-        if let Some(known) = known
+        if let Some(cached) = cached
             .as_ref()
-            .filter(|known| Instant::now() < known.expires_at)
+            .filter(|cached| Instant::now() < cached.expires_at)
         {
-            return Ok(Some(known.fingerprint));
+            return Ok(Some(cached.fingerprint));
         }
 
         let access = self.0.access.borrow().clone();
@@ -341,14 +341,14 @@ impl Runner {
                      native.paths there"
                 ))
             })?;
-        let found = match known.filter(|known| known.path == path) {
-            Some(known) => known,
+        let entry = match cached.filter(|cached| cached.path == path) {
+            Some(cached) => cached,
             None => tokio::task::spawn_blocking(move || KnownCommand::read(path))
                 .await
                 .map_err(io::Error::from)??,
         };
 
-        let fingerprint = found.fingerprint;
+        let fingerprint = entry.fingerprint;
         let mut commands = self.0.commands.lock();
         if commands.len() >= COMMANDS_MAX {
             commands.clear();
@@ -357,7 +357,7 @@ impl Runner {
             command.to_owned(),
             KnownCommand {
                 expires_at: Instant::now() + LOOKUP_LIFETIME,
-                ..found
+                ..entry
             },
         );
         Ok(Some(fingerprint))
@@ -407,7 +407,7 @@ impl Runner {
     /// # Errors
     /// Fails if the sandbox cannot be built, or the job cannot enter the directory.
     pub async fn try_data_set(&self, link: HostLink) -> Result<(), Failure> {
-        let mut trial = self.launch(self.machine().await?, false)?;
+        let mut trial = self.base_launch(self.machine().await?, false)?;
         trial.args = ["sh", "-c", r#"cd "./$0""#, link.wanted.destination.as_str()]
             .map(str::to_owned)
             .into();
@@ -438,7 +438,7 @@ impl Runner {
         self.check_tunnels(run.job.connectivity).await?;
 
         let gpus = self.0.gpus.select(&run.gpus);
-        let mut launch = self.launch(machine, run.job.needs_network)?;
+        let mut launch = self.base_launch(machine, run.job.needs_network)?;
         let has_image = run.job.layers().is_some();
         if has_image {
             self.check_namespaces("--image").await?;
@@ -555,7 +555,7 @@ impl Runner {
     }
 
     pub(crate) async fn run_tool(&self, tool: Tool) -> Result<ToolOutput, Failure> {
-        let mut launch = self.launch(self.machine().await?, tool.needs_network)?;
+        let mut launch = self.base_launch(self.machine().await?, tool.needs_network)?;
         launch.args = [tool.program.to_string_lossy().into_owned()]
             .into_iter()
             .chain(tool.args)
@@ -575,7 +575,7 @@ impl Runner {
     }
 
     /// Returns a launch without a command, with a new directory and a temporary output.
-    fn launch(&self, machine: &Machine, has_network: bool) -> Result<Launch, Failure> {
+    fn base_launch(&self, machine: &Machine, has_network: bool) -> Result<Launch, Failure> {
         if has_network && !machine.supports_network() {
             return Err(Failure::declined(format!(
                 "this host cannot give a job the network without exposing the node's API; it needs \
@@ -682,7 +682,7 @@ impl Runner {
                 Err(failure) if failure.code == FailureCode::Declined => {
                     obstacles.push(failure.detail)
                 }
-                // A passing fault, such as a full disk, must not select a weaker confinement.
+                // A transient fault, such as a full disk, must not select a weaker confinement.
                 Err(failure) => return Err(failure),
             }
         }
@@ -710,13 +710,13 @@ impl Runner {
         machine
     }
 
-    /// Only a trial with a memory limit gets a cgroup.
+    /// Runs `true` in a trial sandbox. It gets a cgroup only if `memory_bytes` is set.
     async fn run_trial(
         &self,
         machine: &Machine,
         memory_bytes: Option<u64>,
     ) -> Result<Exit, Failure> {
-        let mut trial = self.launch(machine, false)?;
+        let mut trial = self.base_launch(machine, false)?;
         trial.args = vec!["true".to_owned()];
         trial.limits = Limits {
             memory_bytes,
@@ -763,9 +763,9 @@ impl ToolOutput {
     fn read(mut file: impl Read + Seek) -> io::Result<Self> {
         let index = OutputIndex::read(&mut file)?;
         let mut tail = |size: u64| {
-            let kept = size.min(TOOL_LOG_BYTES_MAX);
-            let mut bytes = vec![0; kept as usize];
-            file.seek_relative((size - kept).cast_signed())?;
+            let tail_bytes = size.min(TOOL_LOG_BYTES_MAX);
+            let mut bytes = vec![0; tail_bytes as usize];
+            file.seek_relative((size - tail_bytes).cast_signed())?;
             file.read_exact(&mut bytes).map(|()| bytes)
         };
         Ok(Self {

@@ -1,5 +1,5 @@
-//! The one list of the names under which programs keep secrets. Such files stay on the submitter's
-//! machine, and are closed in a host's data sets.
+//! The single list of file names under which programs keep secrets. Such files stay on the
+//! submitter's machine, and jobs cannot read them in a host's data sets.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -31,7 +31,8 @@ static SECRET_PATTERNS: LazyLock<Option<Gitignore>> = LazyLock::new(|| {
     builder.build().ok()
 });
 
-/// Returns whether the absolute `path` itself has the name of a secret. Its parents are not judged.
+/// Returns whether the absolute `path` itself has the name of a secret. Its parents are not
+/// checked.
 pub fn has_secret_name(path: &Path) -> bool {
     SECRET_PATTERNS
         .as_ref()

@@ -20,7 +20,7 @@ pub struct Checkpointing {
     pub news: watch::Sender<SnapshotNews>,
 }
 
-/// The latest that a helper has reported about a run's snapshots.
+/// A helper's latest report about a run's snapshots.
 #[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub struct SnapshotNews {
     pub latest: Option<Snapshot>,
@@ -31,7 +31,7 @@ pub struct SnapshotNews {
 /// The content of a [checkpoint](mesh30k_types::checkpoint), before it is hashed.
 #[derive(Clone, Debug, Default, BorshSerialize, BorshDeserialize)]
 pub struct Snapshot {
-    /// For how long this run had run.
+    /// How long the program had been running when the snapshot was taken.
     pub ran_ms: u64,
     /// See [`Checkpoint::is_confirmed`].
     pub is_confirmed: bool,

@@ -36,7 +36,8 @@ impl Autogroup {
         Some(Self { path, file })
     }
 
-    /// Tries to lower the priority. Returns `false` if it is worth trying again.
+    /// Tries to lower the priority. Returns `true` if that has succeeded or never will, and `false`
+    /// if it is worth trying again.
     pub(crate) fn lower(&self) -> bool {
         let (Ok(worker), Ok(node)) = (
             fs::read_to_string(&self.path),

@@ -55,7 +55,7 @@ impl Cache {
     /// versions.
     pub(crate) fn open(dir: &Path, bytes_max: u64) -> io::Result<Self> {
         fs::create_dir_all(dir)?;
-        let mut found = Vec::new();
+        let mut cached_files = Vec::new();
         for file in fs::read_dir(dir)? {
             let file = file?;
             let name = file.file_name();
@@ -64,21 +64,21 @@ impl Cache {
             };
             match parse_name(name).zip(stamp(&file.path())) {
                 Some(((module, hash), (size, modified))) => {
-                    found.push((modified, module, BlobRef { hash, size }))
+                    cached_files.push((modified, module, BlobRef { hash, size }))
                 }
                 None => drop(fs::remove_file(file.path())),
             }
         }
 
         // Add the oldest file first, so that it is evicted first.
-        found.sort();
+        cached_files.sort();
         let mut cache = Self {
             dir: dir.to_owned(),
             bytes_max,
             entries: LinkedHashMap::new(),
             next_id: 0,
         };
-        for (_, module, content) in found {
+        for (_, module, content) in cached_files {
             cache.add(module, content, None);
         }
         Ok(cache)

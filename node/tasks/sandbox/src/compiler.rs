@@ -43,14 +43,14 @@ pub(crate) struct Compiler {
     /// Recent errors, and when each expires.
     failures: Mutex<LruCache<ModuleKey, (Instant, SandboxError)>>,
     /// Held while a module is compiled for this node.
-    own_turn: Semaphore,
+    own_lock: Semaphore,
     /// Held while a module is compiled for another node. That can take long on a busy machine,
     /// because of its priority.
-    foreign_turn: Semaphore,
+    foreign_lock: Semaphore,
     /// Notified when a compilation ends.
     compiled: Notify,
     /// One permit for each run that may wait for the compiler.
-    places: Semaphore,
+    waiting_slots: Semaphore,
     waiting_max: usize,
 }
 
@@ -63,10 +63,10 @@ impl Compiler {
         Ok(Self {
             cache: Mutex::new(Cache::open(cache_dir, CACHE_BYTES_MAX)?),
             failures: Mutex::new(LruCache::new(FAILURES_MAX)),
-            own_turn: Semaphore::new(1),
-            foreign_turn: Semaphore::new(1),
+            own_lock: Semaphore::new(1),
+            foreign_lock: Semaphore::new(1),
             compiled: Notify::new(),
-            places: Semaphore::new(waiting_max),
+            waiting_slots: Semaphore::new(waiting_max),
             waiting_max,
         })
     }
@@ -77,7 +77,7 @@ impl Compiler {
 
     /// Returns the number of runs whose module is not compiled yet.
     pub(crate) fn waiting(&self) -> usize {
-        self.waiting_max - self.places.available_permits()
+        self.waiting_max - self.waiting_slots.available_permits()
     }
 
     /// Returns the module's code and the time that this call spent compiling. If the future is
@@ -90,31 +90,31 @@ impl Compiler {
         priority: Priority,
         disk: &DiskGuard,
     ) -> Result<(Code, Duration), SandboxError> {
-        if let Some(known) = self.lookup(module) {
-            return known;
+        if let Some(cached) = self.lookup(module) {
+            return cached;
         }
 
-        let _place = self.places.try_acquire().map_err(|_| {
+        let _waiting = self.waiting_slots.try_acquire().map_err(|_| {
             let waiting = self.waiting_max;
             SandboxError::Busy(format!(
                 "the host is busy: {waiting} jobs wait for the compiler; try again later"
             ))
         })?;
 
-        let turn = if priority == Priority::Own {
-            &self.own_turn
+        let lock = if priority == Priority::Own {
+            &self.own_lock
         } else {
-            &self.foreign_turn
+            &self.foreign_lock
         };
-        let _turn = tokio::select! {
+        let _compiling = tokio::select! {
             biased;
-            known = self.compiled_by_another(module) => return known,
-            turn = turn.acquire() => turn,
+            cached = self.compiled_by_another(module) => return cached,
+            lock = lock.acquire() => lock,
         };
 
-        // The previous holder of the turn may have compiled this module.
-        if let Some(known) = self.lookup(module) {
-            return known;
+        // The previous holder of the lock may have compiled this module.
+        if let Some(cached) = self.lookup(module) {
+            return cached;
         }
 
         let started = Instant::now();
@@ -126,8 +126,8 @@ impl Compiler {
     async fn compiled_by_another(&self, module: BlobRef) -> Result<(Code, Duration), SandboxError> {
         loop {
             let compiled = self.compiled.notified();
-            if let Some(known) = self.lookup(module) {
-                return known;
+            if let Some(cached) = self.lookup(module) {
+                return cached;
             }
             compiled.await;
         }

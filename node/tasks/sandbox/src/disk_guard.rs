@@ -12,8 +12,8 @@ type MakeRoom = dyn Fn(u64) -> Result<(), SandboxError> + Send + Sync;
 pub struct DiskGuard(Option<Arc<MakeRoom>>);
 
 impl DiskGuard {
-    /// `make_room` gets the unwritten bytes of the file. It is called before each piece, because
-    /// other writers use the disk at the same time.
+    /// Creates a guard. `make_room` gets the number of bytes that remain to be written. It is
+    /// called before each chunk, because other writers use the disk at the same time.
     pub fn new(
         make_room: impl Fn(u64) -> Result<(), SandboxError> + Send + Sync + 'static,
     ) -> Self {

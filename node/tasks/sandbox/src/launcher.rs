@@ -105,7 +105,12 @@ fn serve(program: &Program, mut orders: mpsc::Receiver<Order>) -> io::Result<()>
             }
             None => Ok(orders.blocking_recv()),
         };
-        server.take_if(|server| server.expires <= Instant::now());
+        if server
+            .as_ref()
+            .is_some_and(|server| server.expires <= Instant::now())
+        {
+            server = None;
+        }
 
         match order {
             Ok(Some((runtime, is_foreign, reply))) => {

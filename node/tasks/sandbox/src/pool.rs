@@ -117,8 +117,8 @@ impl Pool {
         self.change(|state, now_ms| state.queue.set_gpu_memory(readings, now_ms));
     }
 
-    /// Starts the runs that only time has held back. No event marks the end of the wait for a
-    /// grant's successor.
+    /// Starts the runs that were only waiting for a timer. Call it regularly, because the queue
+    /// holds room for a grant's successor for a fixed time, and no event marks its end.
     pub fn admit_due(&self) {
         self.change(|_, _| ());
     }
@@ -146,7 +146,7 @@ impl Pool {
             Some(reserved) => queue.take_over(reserved, claim, now_ms),
             None => queue.enter(claim, now_ms),
         });
-        if is_admitted(admitted).await {
+        if wait_until_admitted(admitted).await {
             Ok(grant)
         } else {
             Err(self.busy())
@@ -164,7 +164,7 @@ impl Pool {
     pub async fn acquire_for_model(self: &Arc<Self>, claim: Claim) -> Grant {
         let (grant, admitted) = self.enter(|queue, now_ms| queue.enter_model(claim, now_ms));
         // The channel cannot close, because a model is never evicted.
-        is_admitted(admitted).await;
+        wait_until_admitted(admitted).await;
         grant
     }
 
@@ -233,7 +233,7 @@ impl Reserved {
 
     /// Waits for the reservation's turn. Returns `false` if the reservation is dropped first.
     pub fn granted(&self) -> impl Future<Output = bool> + use<> {
-        is_admitted(self.admitted.clone())
+        wait_until_admitted(self.admitted.clone())
     }
 }
 
@@ -309,7 +309,7 @@ impl Grant {
             state.waiters.insert(self.ticket, sender);
         });
         // The channel cannot close, because a run that has started is never evicted.
-        is_admitted(admitted).await;
+        wait_until_admitted(admitted).await;
     }
 }
 
@@ -322,7 +322,7 @@ impl Drop for Grant {
     }
 }
 
-async fn is_admitted(mut admitted: watch::Receiver<bool>) -> bool {
+async fn wait_until_admitted(mut admitted: watch::Receiver<bool>) -> bool {
     admitted.wait_for(|is_admitted| *is_admitted).await.is_ok()
 }
 

@@ -75,7 +75,11 @@ impl Process {
             .map_err(SandboxError::cannot("start a sandbox worker"))?;
         let child = worker.child;
 
-        let autogroup = child.id().filter(|_| is_foreign).and_then(Autogroup::open);
+        let autogroup = if is_foreign {
+            child.id().and_then(Autogroup::open)
+        } else {
+            None
+        };
         if let (Some(autogroup), Priority::ForeignAtOnce) = (&autogroup, priority) {
             autogroup.wait_until_lowered().await;
         }
@@ -122,7 +126,10 @@ impl Process {
     /// Returns the next reply. [`Reply::Failed`] becomes an error.
     pub(crate) async fn receive(&mut self) -> Result<Reply, SandboxError> {
         let bytes = self.read_frame(REPLY_BYTES_MAX).await?;
-        self.autogroup = self.autogroup.take().filter(|autogroup| !autogroup.lower());
+        // Keep trying to lower the worker's priority until that has succeeded.
+        if self.autogroup.as_ref().is_some_and(Autogroup::lower) {
+            self.autogroup = None;
+        }
         match decode(&bytes, REPLY_BYTES_MAX).map_err(violation)? {
             Reply::Failed(error) => Err(error.sanitized()),
             reply => Ok(reply),

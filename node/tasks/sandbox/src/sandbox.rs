@@ -29,8 +29,8 @@ use crate::watchdog::Watchdog;
 
 /// How many runs may wait for each slot. The same number may wait for the compiler.
 const WAITING_PER_SLOT: usize = 64;
-/// How many paused runs per slot may give up their slot. They keep their memory, so further ones
-/// keep their slot.
+/// How many paused runs per slot may release their slot. Paused runs keep their memory, so further
+/// ones must keep their slot, which bounds the total memory.
 const PARKED_PER_SLOT: usize = 2;
 /// Memory for a worker's own use, in bytes: the stack, the runtime and the index of the mounts.
 const WORKER_MEMORY_BYTES: u64 = 512 << 20;

@@ -61,8 +61,8 @@ impl Timer {
         Err(SandboxError::Stopped(self.reason.clone()))
     }
 
-    /// Allows the CPU time that the worker has not received yet. Returns `false` if there is none,
-    /// or the worker hangs.
+    /// Extends the timeout by the CPU time that the worker has not received yet. Returns `false` if
+    /// it has received all of it, or if it hangs.
     fn extend(&mut self) -> bool {
         let Some(Ok(stat)) = self.pid.map(Stat::of) else {
             return false;

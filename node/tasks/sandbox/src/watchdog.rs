@@ -1,8 +1,8 @@
 //! Stops a run that uses far more CPU time than its fuel pays for.
 //!
-//! A throw from a deep stack costs little fuel for its work, and a chain of returns passes no fuel
-//! check. The watchdog measures CPU time, because a worker has the lowest priority and can wait
-//! arbitrarily long for a core.
+//! Throwing an exception from a deep stack costs little fuel for its work, and a chain of returns
+//! passes no fuel check. The watchdog measures CPU time and not wall time, because a worker has the
+//! lowest priority and can wait arbitrarily long for a core.
 
 use std::time::Duration;
 

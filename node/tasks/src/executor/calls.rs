@@ -39,8 +39,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct WaitingCalls {
     counts: RunningParts,
-    /// Each slot is one core of its agent's pool. The calls that wait there have not read their
-    /// input.
+    /// One pool per agent, in which each of the agent's slots counts as one core. A call reads its
+    /// input only after it has a slot.
     pools: Mutex<BTreeMap<AgentId, Arc<Pool>>>,
 }
 
@@ -166,12 +166,12 @@ impl Executor {
 
         let (slot, mut pending) = tokio::select! {
             biased;
-            pending = self.take_slot(call, offer, inputs, options) => pending?,
-            refusal = self.wait_is_futile(call, options, deadline) => return Err(refusal),
+            pending = self.acquire_slot_and_offer(call, offer, inputs, options) => pending?,
+            refusal = self.wait_until_futile(call, options, deadline) => return Err(refusal),
         };
 
-        // Only free runs are withdrawable. A failed run is not paid, so a paying requester must not
-        // get its stdout.
+        // A failed run is not paid, so a paying requester must not get its stdout. Only free runs
+        // are withdrawable, so that flag identifies them.
         let shares_logs = !self.services.kind().is_work_paid() && options.is_withdrawable;
         let outcome = outcome_with_logs(&mut pending, shares_logs).await;
         let (exit, done, stderr) = outcome.map_err(|error| error.into_failure(call.agent))?;
@@ -222,7 +222,7 @@ impl Executor {
     }
 
     /// Waits for a free slot, and gives the agent `offer` with the call's input.
-    async fn take_slot(
+    async fn acquire_slot_and_offer(
         &self,
         call: &AgentCall,
         mut offer: Offer,
@@ -265,7 +265,8 @@ impl Executor {
                 .gate
                 .start_with(|| attached.offer_with_hold(call.agent, offer.clone(), origin, hold))?
             {
-                // Events use the slots without the pool.
+                // Events take an agent's slots without going through the pool, so it may still be
+                // busy.
                 Err(WorkError::Busy) => drop(timeout(CHECK_EVERY, changes.changed()).await),
                 offered => {
                     return Ok((
@@ -277,8 +278,8 @@ impl Executor {
         }
     }
 
-    /// Returns once a call should stop waiting for a slot.
-    async fn wait_is_futile(
+    /// Waits until a call should stop waiting for a slot, and returns the reason.
+    async fn wait_until_futile(
         &self,
         call: &AgentCall,
         options: &RunOptions,
@@ -305,8 +306,8 @@ impl Executor {
     }
 }
 
-/// Waits for a job to end. A non-zero exit is a result if it has stdout, which an error cannot
-/// carry.
+/// Waits for a job to end. With `shares_logs`, a non-zero exit that has stdout is returned as a
+/// result, because an error cannot carry stdout.
 async fn outcome_with_logs(
     pending: &mut Pending,
     shares_logs: bool,

@@ -74,7 +74,7 @@ impl HeldCheckpoint {
 }
 
 impl Importer {
-    /// Returns the importer, and the run's end of it.
+    /// Returns the importer, and the handle through which the run sends it snapshots.
     pub(super) fn new(
         services: &Services,
         options: &RunOptions,

@@ -30,7 +30,8 @@ const PROGRAM_CHARS_MAX: usize = 64;
 /// A job that wants to run on this machine.
 pub struct NewJob {
     pub person: Person,
-    /// What the person needs a right to. `None` for the memory of one of the owner's models.
+    /// The access for which the person needs a right. `None` for the memory of one of the owner's
+    /// models.
     pub access: Option<Access>,
     pub kind: JobKind,
     pub program: String,
@@ -47,7 +48,8 @@ pub struct NewJob {
 /// The jobs that run or wait on this machine, own and foreign.
 pub struct JobTable {
     state: Mutex<State>,
-    /// Stores whether the node is draining. The lock orders the changes.
+    /// The path of the file that stores whether the node is draining. Its lock serialises the
+    /// changes.
     file: Mutex<PathBuf>,
 }
 
@@ -64,7 +66,8 @@ struct Entry {
     entered: TimeMs,
     entered_while_draining: bool,
     interrupt: Option<oneshot::Sender<Failure>>,
-    /// Unlike an interruption, this ends the job without a grace period, and also during one.
+    /// Ends the job at once. Unlike an interruption, this gives no grace period, and cuts short one
+    /// that has begun.
     kill: watch::Sender<Option<Failure>>,
 }
 
@@ -159,16 +162,16 @@ impl JobTable {
             .collect()
     }
 
-    /// Ends a job at once, and returns it unless it has ended. It leaves the table now, because a
-    /// model call would stay until its requester closes it.
+    /// Kills a job, and returns its row unless it had already ended. The job is removed from the
+    /// table now, because a model call would otherwise stay until its requester closes it.
     pub(super) fn kill(&self, id: u64, reason: Failure) -> Option<JobRow> {
         let entry = self.state().entries.remove(&id)?;
         entry.kill.send_replace(Some(reason));
         Some(entry.row(id, monotonic()))
     }
 
-    /// Starts a drain and hands back the jobs that lose no work by that, or ends the drain and all
-    /// bans. Blocks.
+    /// Starts or ends a drain. Starting one interrupts the jobs that can move without losing work.
+    /// Ending one also lifts all bans. Blocks.
     pub(crate) fn set_draining(&self, is_draining: bool) -> Result<(), FileError> {
         let file = self.file.lock();
         private_file::save(&file, &is_draining)?;
@@ -212,8 +215,8 @@ impl State {
         Ok(())
     }
 
-    /// An agent's job cannot finish without its own calls. Only jobs from before the drain count,
-    /// so that it ends.
+    /// Returns whether a drain still admits nested calls, without which an agent's job cannot
+    /// finish. Only agents' jobs from before the drain count, so that the drain ends.
     fn admits_nested(&self) -> bool {
         let mut earlier = self
             .entries
@@ -222,6 +225,7 @@ impl State {
         earlier.any(|entry| entry.job.kind == JobKind::Agent && entry.job.gate.has_started())
     }
 
+    /// Interrupts the jobs that have not started or have checkpoints, so that they run elsewhere.
     fn hand_back(&mut self) {
         let admits_nested = self.admits_nested();
         for entry in self.entries.values_mut() {

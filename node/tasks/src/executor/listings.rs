@@ -1,7 +1,7 @@
 //! Memory budgets for the directory listings of mounts.
 //!
-//! A job names a listing in a few bytes, so few requests could fill the node's memory. Work that
-//! exceeds a budget waits.
+//! A job refers to a large listing by its hash, so a few small requests could fill the node's
+//! memory. Work that exceeds a budget waits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +25,7 @@ const SMALL_BYTES: u64 = 256 << 10;
 /// Maximum size of a task's distinct listings. Its submission looks up every file in them.
 const TASK_BYTES_MAX: u64 = 256 << 20;
 
-/// One budget for each kind of work, so that none waits for another kind that may in turn wait for
-/// it.
+/// One budget for each kind of work, so that two kinds cannot deadlock by waiting for each other.
 #[derive(Default)]
 pub(super) struct Listings {
     /// Runs that may still have to wait for cores.
@@ -39,14 +38,14 @@ pub(super) struct Listings {
     reads: ListingBudget,
     /// Listings that are read for a whole task, which must not delay the parts of other tasks.
     pub(super) tasks: ListingBudget,
-    turns: TreeTurns,
+    tree_locks: TreeLocks,
 }
 
-/// Lets one part at a time lease a large directory, so that the parts that start together share its
-/// work.
-struct TreeTurns(KeyedBudget<(NodeId, BlobRef)>);
+/// One lock per directory. Of the parts that start together, only the first leases a large
+/// directory, and the others share its leases.
+struct TreeLocks(KeyedBudget<(NodeId, BlobRef)>);
 
-impl Default for TreeTurns {
+impl Default for TreeLocks {
     fn default() -> Self {
         Self(KeyedBudget::without_total(1))
     }
@@ -60,7 +59,7 @@ impl Listings {
         owner: NodeId,
         root: BlobRef,
     ) -> Result<Arc<LeasedTree>, BlobError> {
-        let _turn = self.turns.0.of((owner, root)).acquire(1).await;
+        let _lock = self.tree_locks.0.of((owner, root)).acquire(1).await;
         if let Some(tree) = blobs.shared_tree(owner, &root) {
             return Ok(tree);
         }

@@ -41,7 +41,7 @@ pub(crate) struct LiveRun {
     pub(super) logs: Logs,
     pub(super) usage: watch::Sender<Option<mesh30k_native::RunUsage>>,
     pub(crate) portal: Portal,
-    /// Where the ranks of its task run, once the requester has said that.
+    /// Where the ranks of the run's task are, once the requester has sent that.
     pub(crate) ranks: OnceCell<Vec<RankRun>>,
     tunnels: Arc<Semaphore>,
     files: LiveFiles,
@@ -66,7 +66,7 @@ pub(super) struct Registration<'a> {
 
 impl LiveRun {
     /// Counts one tunnel against the run's limit, until the result is dropped.
-    pub(crate) fn take_place(&self) -> Result<OwnedSemaphorePermit, Failure> {
+    pub(crate) fn acquire_tunnel_permit(&self) -> Result<OwnedSemaphorePermit, Failure> {
         let full = |_| {
             Failure::busy(format!(
                 "the job has reached its limit of {TUNNELS_MAX} connections; close some"

@@ -29,7 +29,8 @@ impl Executor {
                 continue;
             };
             if agent.capabilities.contains(Capabilities::ATTACHED) {
-                // The agent has counted its running work, because events bypass its queue.
+                // Keep the running count that the agent has reported, because events bypass the
+                // queue.
                 let calls = self.call_load(agent.id);
                 report.impedance.load.queued = calls.queued;
                 report.impedance.load.wait_ms = calls.wait_ms;
@@ -61,7 +62,8 @@ impl Executor {
         self.count(agent, failure);
     }
 
-    /// Counts a run when it starts. Its wait includes that of its reservation.
+    /// Returns a future that counts a run when it starts, and never completes. The run's wait
+    /// includes that of its reservation.
     pub(super) fn count_run_start<'a>(
         &'a self,
         requester: NodeId,

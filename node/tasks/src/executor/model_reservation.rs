@@ -155,7 +155,8 @@ impl Executor {
             giving_way: GivingWay::Never,
         };
         let granted = async { Ok(services.sandbox.pool().acquire_for_model(claim).await) };
-        // Otherwise the runtime could make a busy task yield, although there is room.
+        // Opt out of Tokio's cooperative scheduling, which could make this future yield although
+        // the pool has room.
         let grant = unconstrained(listed.unless_interrupted(granted)).await?;
         gate.start()?;
 

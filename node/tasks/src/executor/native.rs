@@ -30,8 +30,8 @@ use crate::services::blocking;
 /// The disk space that cached blobs give up before a part starts. The helper that runs it cannot
 /// evict them.
 const DISK_HEADROOM_BYTES: u64 = 1 << 30;
-/// A job with checkpoints leaves after the owner has had its cores for this long. With a GPU, it
-/// leaves at once.
+/// A job with checkpoints moves to another host after it has been suspended for this long because
+/// the owner needs its cores. A job with a GPU moves at once.
 const PARKED_MAX: Duration = Duration::from_secs(300);
 
 /// This host's room for the parts of a native task.
@@ -224,8 +224,11 @@ impl Executor {
         options.gate.thawed().await;
         options.gate.start()?;
 
-        // The part may need less. If not, its helper reports the full disk.
-        drop(services.blobs.make_disk_room(DISK_HEADROOM_BYTES));
+        // Ignore a failure, because the part may need less space. If it does not, its helper
+        // reports the full disk.
+        if let Err(error) = services.blobs.make_disk_room(DISK_HEADROOM_BYTES) {
+            tracing::debug!(%error, "cannot free the disk headroom for a native job");
+        }
         let output = services.blobs.temp_file();
         let (suspend, suspended) = watch::channel(false);
         let (stop, stopped) = watch::channel(false);
@@ -462,7 +465,8 @@ async fn control(
         _ = grant.displaced() => {}
         () = suspend_when_needed(grant, gate, parked_max, suspend) => {}
     }
-    // A job that has given up its cores may use its grace period. A frozen one is killed.
+    // Resume a suspended job, so that it can use its grace period. A frozen job stays suspended,
+    // and is killed.
     suspend.send_replace(gate.is_frozen());
     stop.send_replace(true);
     gate.frozen().await;

@@ -47,7 +47,7 @@ impl Executor {
     ) -> Result<bool, Failure> {
         let granted = tokio::select! {
             biased;
-            refusal = self.closed(&reservation.program) => Err(refusal),
+            refusal = self.wait_until_closed(&reservation.program) => Err(refusal),
             granted = self.wait_for_turn(requester, reservation) => granted,
         };
         granted.inspect_err(|_| self.release(requester, reservation.id))
@@ -58,8 +58,8 @@ impl Executor {
         self.reservations().release(requester, id, monotonic());
     }
 
-    /// Keeps the reservation that a run names from expiring. The guard also removes one that
-    /// the run's order has overtaken.
+    /// Keeps the reservation that a run names from expiring. The guard removes the reservation when
+    /// it is dropped, even one that arrived after the run's order.
     pub(crate) fn claim(
         &self,
         requester: NodeId,
@@ -91,8 +91,9 @@ impl Executor {
             .map(Reserved::ticket)
     }
 
-    /// Returns whose fair share work counts against. On a public network, another node could invent
-    /// names. The result must never grant access; see [`Person::accountable`].
+    /// Returns the person whose fair share is charged for work. On a public network, another node's
+    /// token names are ignored, because it could invent them. The result must never grant access;
+    /// see [`Person::accountable`].
     pub(super) fn shareholder(&self, node: NodeId, token: Option<AgentName>) -> Person {
         let is_trusted = self.services.kind().trusts_reports() || node == self.services.me();
         Person {
@@ -168,8 +169,8 @@ impl Executor {
         Ok(timeout(Duration::from_millis(LONG_POLL_MS), granted).await == Ok(true))
     }
 
-    /// Checks a reservation as its run will be checked, and returns what that run will ask of which
-    /// pool.
+    /// Applies the admission checks of a run to its reservation, and returns the pool and the claim
+    /// that the run will use.
     async fn pool_and_claim(
         &self,
         requester: NodeId,
@@ -232,8 +233,8 @@ impl Executor {
         }
     }
 
-    /// Returns once this host takes no new work of this kind.
-    async fn closed(&self, program: &OfferFor) -> Failure {
+    /// Waits until this host takes no new work of this kind, and returns the reason.
+    async fn wait_until_closed(&self, program: &OfferFor) -> Failure {
         loop {
             if let Err(refusal) = self.check_open(program) {
                 return refusal;

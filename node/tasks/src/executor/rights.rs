@@ -84,7 +84,8 @@ impl Executor {
                 needs_network,
                 data,
             } => self.check_native_right(person, *needs_network, data),
-            // A requester would send a forbidden order again, instead of trying another host.
+            // Use `Declined`, because after `Forbidden` a requester would send the order again
+            // instead of trying another host.
             Access::Agent(call) => self.check_agent_right(call, FailureCode::Declined),
             Access::Model(call) => self.check_agent_right(call, FailureCode::Forbidden),
         }
@@ -165,7 +166,8 @@ impl Executor {
             .map_err(Refusal::Withdrawn)
     }
 
-    /// A caller that the agent does not allow gets a failure with `code`.
+    /// Checks the right to call an agent. A caller that the agent does not allow gets a failure
+    /// with `code`.
     fn check_agent_right(&self, call: &AgentAccess, code: FailureCode) -> Result<(), Refusal> {
         let AgentAccess {
             agent,

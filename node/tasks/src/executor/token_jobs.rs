@@ -12,9 +12,9 @@ use mesh30k_types::failure::Failure;
 use super::{Executor, Origin, check_listings};
 
 impl Executor {
-    /// Returns whether a person's jobs get only what the owner offers. A token without job rights
-    /// belongs to one of the owner's apps. A revoked token is foreign, so that its remaining jobs
-    /// gain nothing.
+    /// Returns whether a person's jobs are limited to the resources that the owner offers to
+    /// others. A token without job rights belongs to one of the owner's apps, so it is not foreign.
+    /// A revoked token is foreign, so that its remaining jobs gain nothing.
     pub(crate) fn is_foreign(&self, person: Person) -> bool {
         let is_app = |name: AgentName| {
             self.services

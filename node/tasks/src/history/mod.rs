@@ -280,8 +280,8 @@ impl Entry {
     }
 }
 
-/// Skips repeated prefixes. A short prefix scans the whole history, and no task starts during a
-/// cancellation.
+/// Skips repeated prefixes. Each may scan the whole history, and a cancellation blocks the start of
+/// all tasks meanwhile.
 fn distinct(prefixes: &[String]) -> impl Iterator<Item = &str> {
     let mut seen = BTreeSet::new();
     prefixes

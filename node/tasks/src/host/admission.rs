@@ -25,7 +25,7 @@ use super::{Host, LEDGER_WAIT};
 use crate::executor::{Access, AgentAccess, Origin};
 use crate::services::now;
 
-/// An order with what its admission has found out.
+/// An order that has passed admission.
 pub(super) struct AcceptedOrder {
     pub(super) order: RunOrder,
     pub(super) admission: Admission,
@@ -43,7 +43,8 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// This node has checked its own order when it chose itself.
+    /// Returns the admission of this node's own order, which its requester side has already
+    /// checked.
     pub(super) const fn own(origin: Origin, payer: AccountId) -> Self {
         Self {
             origin,
@@ -85,7 +86,7 @@ impl Host {
         id: RunId,
         order: &RunOrder,
     ) -> Result<Admission, Failure> {
-        // Each order of a batch counts as a request.
+        // Each order of a batch counts as one request towards the peer's rate limit.
         drop(
             self.services
                 .control
@@ -283,7 +284,7 @@ impl Host {
             )));
         }
 
-        // Where work is free, unpaid work has no limit, so that cancelling a task never locks a
+        // Unpaid time is limited only where work is paid. Otherwise, cancelling a task could lock a
         // member out.
         let takes_cores = matches!(order.work, Work::Job(_)) || order.is_held;
         let wait_ms = self
@@ -408,7 +409,8 @@ impl Host {
             agent,
             name,
             account: caller.account,
-            // Only the order says who on that node calls, so this refuses no kind of caller.
+            // The kind of caller is known only from the order. Assume the owner, whom no rule
+            // refuses.
             caller: CallerKind::Owner,
         });
         self.executor.check_right(caller.id.into(), &access)?;
@@ -416,13 +418,12 @@ impl Host {
     }
 
     pub(super) fn check_enabled(&self) -> Result<(), Failure> {
-        let disabled =
-            || Failure::declined("the host does not accept tasks (`tasks.enabled` is false)");
-        self.services
-            .settings
-            .enabled
-            .then_some(())
-            .ok_or_else(disabled)
+        if !self.services.settings.enabled {
+            return Err(Failure::declined(
+                "the host does not accept tasks (`tasks.enabled` is false)",
+            ));
+        }
+        Ok(())
     }
 
     /// Checks that this host takes other nodes' work.

@@ -20,7 +20,7 @@ pub(super) struct AgentKeys {
 #[derive(Default)]
 struct Derived {
     /// Maps each public key to its generation and agent index.
-    places: BTreeMap<PublicKey, (u32, u32)>,
+    positions: BTreeMap<PublicKey, (u32, u32)>,
     /// Maps each generation to the number of keys derived from it so far.
     counts: BTreeMap<u32, u32>,
 }
@@ -38,13 +38,13 @@ impl AgentKeys {
     pub(super) fn find(&self, public: &PublicKey, agents: u32) -> Option<SecretKey> {
         let generations = self.identity.host_keys().all();
         let mut derived = self.derived.lock();
-        let Derived { places, counts } = &mut *derived;
+        let Derived { positions, counts } = &mut *derived;
 
         // Keys are derived on demand, and each search continues where the last one stopped.
         for generation in &generations {
             let count = counts.entry(generation.number()).or_default();
-            while *count < agents && !places.contains_key(public) {
-                places.insert(
+            while *count < agents && !positions.contains_key(public) {
+                positions.insert(
                     generation.agent(*count).public(),
                     (generation.number(), *count),
                 );
@@ -52,7 +52,7 @@ impl AgentKeys {
             }
         }
 
-        let (number, index) = *places.get(public)?;
+        let (number, index) = *positions.get(public)?;
         generations
             .iter()
             .find(|generation| generation.number() == number)

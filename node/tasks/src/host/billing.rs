@@ -121,7 +121,8 @@ impl Host {
         change(&mut self.table.lock().machine.credit)
     }
 
-    /// Either signature is enough, because the other key may have been rotated since.
+    /// Returns whether this host has signed a receipt. Either of its two signatures is enough,
+    /// because the other key may have been rotated since.
     fn has_signed(&self, receipt: &TaskReceipt) -> bool {
         let ledger = self.services.ledger.reader();
         let context = ledger.context();

@@ -1,8 +1,8 @@
 //! Keeps the checkpoints of a run, and hands them to its requester.
 //!
-//! Each checkpoint is stored with the result of a stopped run. So after a crash the host reports
-//! what it reports after a drain, and the requester continues the part from that checkpoint, even
-//! if it was offline meanwhile.
+//! Each checkpoint is stored together with a placeholder result that says "stopped". After a crash,
+//! the host therefore reports the run as it would after a drain. The requester then continues the
+//! part from that checkpoint, even if it was offline meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use mesh30k_tasks_core::run::RunEvent;
 use mesh30k_tasks_wire::{CheckpointOffer, RunOrder};
 use mesh30k_types::failure::Failure;
 
-use super::run::Run;
+use super::run::HostRun;
 use super::{Host, results};
 use crate::executor::Finished;
 use crate::services::blocking;
@@ -61,7 +61,7 @@ impl Host {
     }
 
     /// Stores and reports each checkpoint of a run, until the run is forgotten.
-    pub(super) fn spawn_checkpoint_keeper(self: &Arc<Self>, run: &Arc<Run>, order: &RunOrder) {
+    pub(super) fn spawn_checkpoint_keeper(self: &Arc<Self>, run: &Arc<HostRun>, order: &RunOrder) {
         let host = Arc::clone(self);
         let run = Arc::clone(run);
         let stopped = self.builder.result(&run, order, Finished::stopped(), 0);
@@ -75,7 +75,7 @@ impl Host {
                 .is_some()
             {
                 host.report(&run, RunEvent::Checkpointed);
-                // An own checkpoint goes straight into the store of its task.
+                // The checkpoint of this node's own run goes straight into the store of its task.
                 if run.key.requester == host.me() || changes.borrow().latest.is_none() {
                     continue;
                 }

@@ -15,7 +15,7 @@ use mesh30k_types::output::{Exit, archive};
 
 use super::agent_keys::AgentKeys;
 use super::results::RunResult;
-use super::run::Run;
+use super::run::HostRun;
 use crate::executor::{Archive, Finished};
 use crate::services::Services;
 
@@ -36,11 +36,10 @@ impl DeliveryBuilder {
         }
     }
 
-    /// Returns the result of a run. It is the true one unless the test harness has injected a
-    /// fault.
+    /// Returns the result of a run. The test harness can inject a fault that makes it false.
     pub(super) fn result(
         &self,
-        run: &Run,
+        run: &HostRun,
         order: &RunOrder,
         finished: Finished,
         fetch_us: u64,
@@ -114,7 +113,7 @@ impl DeliveryBuilder {
     }
 
     /// Returns what the requester of a finished run gets.
-    pub(super) fn delivery(&self, run: &Run, is_withheld: bool) -> Result<Delivery, Failure> {
+    pub(super) fn delivery(&self, run: &HostRun, is_withheld: bool) -> Result<Delivery, Failure> {
         let result = run.result.get();
         let result = result.ok_or_else(|| Failure::internal("the run has no result"))?;
         let is_signed = result.is_refutable || run.payment.is_some();

@@ -1,5 +1,5 @@
-//! The optional step of a common start. A held run prepares everything, says that it is ready, and
-//! starts at T.
+//! The optional step of a common start, for gangs. A held run prepares everything, reports that it
+//! is ready, and starts at the start time T.
 //!
 //! T is converted to the boot clock on receipt, so a later step of the system clock does not move
 //! the start. From then on, the process that keeps the time decides whether the program starts. A
@@ -85,8 +85,8 @@ impl Hold {
         self.wait_for(|progress| progress.is_ready).await;
     }
 
-    /// Waits until the run has started, and a little longer, because a report would compete with
-    /// the programs that start.
+    /// Waits until the run has started, and returns its start. It waits a little longer, because
+    /// sending the report would compete for the CPU with the programs that are starting.
     pub(super) async fn start(&self) -> Started {
         self.wait_for(|progress| progress.started.is_some()).await;
         let Some((started, schedule)) = self.started().zip(self.schedule.get()) else {

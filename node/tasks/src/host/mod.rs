@@ -47,7 +47,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use self::admission::{AcceptedOrder, Admission};
 use self::delivery::DeliveryBuilder;
-use self::run::Run;
+use self::run::HostRun;
 use crate::executor::{Executor, Origin};
 use crate::services::{Services, now};
 
@@ -64,7 +64,7 @@ pub struct Host {
     executor: Arc<Executor>,
     builder: DeliveryBuilder,
     table: Mutex<Table>,
-    offer_turns: KeyedBudget<NodeId>,
+    listing_readers: KeyedBudget<NodeId>,
 }
 
 /// What a host has done for other nodes since it started.
@@ -82,7 +82,7 @@ pub struct HostedWork {
 struct Table {
     machine: HostRuns<Box<AcceptedOrder>>,
     /// The runs that are in progress or have a result, by serial number.
-    runs: BTreeMap<u64, Arc<Run>>,
+    runs: BTreeMap<u64, Arc<HostRun>>,
     /// Wakes the watch of each requester.
     watchers: BTreeMap<NodeId, watch::Sender<()>>,
     unpaid_time: UnpaidTime,
@@ -115,7 +115,7 @@ impl Host {
             services,
             executor,
             table: Mutex::new(table),
-            offer_turns: offer::turns(),
+            listing_readers: offer::listing_readers(),
         });
         host.restore_results();
         host
@@ -238,7 +238,7 @@ impl Host {
 
         // Signing needs no lock.
         drop(table);
-        let deliver = |report: Report<Arc<Run>>| {
+        let deliver = |report: Report<Arc<HostRun>>| {
             let is_withheld = matches!(report.status, Status::Withheld(_));
             if is_withheld {
                 let run = report.run;
@@ -294,7 +294,8 @@ impl Host {
                     Ok(()) | Err(Refusal::Unknown(_)) => self.note_presence(requester),
                 }
             }
-            // A watch that this does not wake learns of the changes when its hold ends.
+            // This wakes only this node's own watch. Other requesters learn of the changes when
+            // their long poll ends.
             self.update(self.me(), |machine| machine.sweep(monotonic()));
             self.table
                 .lock()
@@ -353,7 +354,7 @@ impl Host {
     }
 
     /// Tells the state machine what has happened to a run.
-    fn report(self: &Arc<Self>, run: &Run, event: RunEvent) {
+    fn report(self: &Arc<Self>, run: &HostRun, event: RunEvent) {
         self.update(run.key.requester, |machine| {
             machine.on_event(run.key, event, monotonic())
         });
@@ -379,7 +380,7 @@ impl Host {
         value
     }
 
-    /// Returns the event of an action that has an outcome at once.
+    /// Executes an action of the state machine. Returns the resulting event if it is known at once.
     fn carry_out(
         self: &Arc<Self>,
         table: &mut Table,
@@ -421,8 +422,8 @@ impl Host {
         table.priced_runs += u64::from(is_priced);
     }
 
-    /// A draining host gets no orders, so only the connection shows that a requester could collect
-    /// its results.
+    /// Marks a connected requester as online during a drain. A draining host gets no orders, so
+    /// only the connection shows that the requester could collect its results.
     fn note_presence(&self, requester: NodeId) {
         let peer = self.services.ledger.reader().roster().peer_of(requester);
         if self.executor.is_draining()

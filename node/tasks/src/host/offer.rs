@@ -32,9 +32,9 @@ struct Availability {
     rate: Option<Uftns>,
 }
 
-/// Limits how many offers read directory listings at a time. Offers are free, so each requester's
-/// offers take turns.
-pub(super) fn turns() -> KeyedBudget<NodeId> {
+/// Returns the limit on offers that read directory listings at the same time. Offers cost nothing,
+/// so each requester gets only one reader.
+pub(super) fn listing_readers() -> KeyedBudget<NodeId> {
     KeyedBudget::new(1, LISTING_READERS_MAX)
 }
 
@@ -85,7 +85,8 @@ impl Host {
             .await
             .saturating_add(module_bytes);
 
-        // Whether a module is compiled must not tell a requester what others run here.
+        // Report a module as compiled only if this requester has sent it. Otherwise it could learn
+        // what others run here.
         let has_module = missing_module.is_none();
         let is_compiled =
             module.is_none_or(|module| has_module && services.sandbox.is_compiled(&module.hash));
@@ -122,7 +123,7 @@ impl Host {
             return 0;
         }
         mounts.truncate(MOUNTS_MAX);
-        let _turn = self.offer_turns.of(from).acquire(1).await;
+        let _permit = self.listing_readers.of(from).acquire(1).await;
         let blobs = self.services.blobs.clone();
         blocking(move || blobs.missing_bytes(from, &mounts)).await
     }
@@ -172,8 +173,8 @@ impl Host {
         let row = self.services.attached.row(agent);
         let row = row.ok_or_else(|| Failure::absent(format!("agent {agent} is not attached")))?;
 
-        // On a public network, the order is declined instead: a survey is only a sample there, so
-        // it ends no task.
+        // On a public network, the order is declined instead. A survey there covers only a sample
+        // of the hosts, so a refusal in it could not end the task.
         if self.services.kind().is_membership_closed() {
             let caller = self.services.node(from);
             let caller =
@@ -209,7 +210,7 @@ mod tests {
 
     #[test]
     fn flood_of_offers_reads_few_listings_at_a_time() {
-        let turns = turns();
+        let turns = listing_readers();
         let start = |requester: u64| turns.of(NodeId(requester)).acquire(1).now_or_never();
         let flood: Vec<_> = (0..256).filter_map(|_| start(0)).collect();
         assert_eq!(flood.len(), 1, "concurrent offers of one requester");

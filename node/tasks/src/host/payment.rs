@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::Host;
-use super::run::Run;
+use super::run::HostRun;
 
 /// Interval at which a run is checked for a silent requester.
 const CHECK_EVERY_MS: u64 = 250;
@@ -120,8 +120,8 @@ impl Payment {
         } = self.terms();
         let time = self.time.lock();
 
-        // The time includes compiling and pauses. That of a call does not count, because a person
-        // may take hours.
+        // A job's time includes compiling and pauses. A call's time does not count, because a
+        // person may take hours to answer.
         let wall_ms = if is_job {
             time.ended.unwrap_or_else(monotonic).since_ms(time.started)
         } else {
@@ -173,14 +173,15 @@ impl Payment {
 }
 
 impl Host {
-    /// Returns once a paid run in progress will not be paid.
-    pub(super) async fn unpaid(&self, run: &Run) -> Failure {
+    /// Waits until it is clear that a paid run in progress will not be paid, and returns the
+    /// reason. Never returns for a free run.
+    pub(super) async fn wait_until_abandoned(&self, run: &HostRun) -> Failure {
         let Some(payment) = &run.payment else {
             return pending().await;
         };
 
-        let mut funded = monotonic();
-        let mut thawed = monotonic();
+        let mut last_funded = monotonic();
+        let mut last_thawed = monotonic();
         loop {
             sleep(Duration::from_millis(CHECK_EVERY_MS)).await;
             if let Err(failure) =
@@ -189,7 +190,8 @@ impl Host {
                 return failure;
             }
 
-            // A machine that is only busy still gives each running job a whole core.
+            // Only saturation counts as starvation. A machine that is merely busy still gives each
+            // running job a whole core.
             if self.services.resources.latest().offer.state == OfferState::Saturated
                 || run.gate.is_frozen()
             {
@@ -204,14 +206,14 @@ impl Host {
             // A paused job holds its memory, so its requester must raise the limit in time.
             let now = monotonic();
             if !run.meter.is_paused() {
-                funded = now;
+                last_funded = now;
             }
             if run.gate.is_frozen() {
-                thawed = now;
+                last_thawed = now;
             }
 
-            let waited_ms = self.silent_ms(run).max(now.since_ms(funded));
-            if payment.terms().is_job && waited_ms.min(now.since_ms(thawed)) > SILENCE_MAX_MS {
+            let waited_ms = self.silent_ms(run).max(now.since_ms(last_funded));
+            if payment.terms().is_job && waited_ms.min(now.since_ms(last_thawed)) > SILENCE_MAX_MS {
                 return Failure::unavailable(
                     "the host stopped the job while it waited for the requester",
                 );
@@ -220,7 +222,7 @@ impl Host {
     }
 
     /// Reports each time that a paid job has reached its price limit.
-    pub(super) async fn report_pauses(self: &Arc<Self>, run: &Run) {
+    pub(super) async fn report_pauses(self: &Arc<Self>, run: &HostRun) {
         let Some(payment) = &run.payment else { return };
         let mut orders = payment.terms.subscribe();
         loop {

@@ -22,16 +22,16 @@ use tokio::time::sleep;
 
 use super::Host;
 use super::payment::{Payment, PaymentTerms};
-use super::run::Run;
+use super::run::HostRun;
 use crate::executor::{Archive, HeldCheckpoint, RunCheckpoints, stopped_by_host};
 use crate::services::{Services, blocking, now};
 
-/// Delay before a result that the disk did not take is written again. Meanwhile it is delivered
-/// from memory.
+/// Backoff before a failed write of a result is retried. Meanwhile the result is delivered from
+/// memory.
 const STORE_RETRY: Backoff = Backoff::from_millis(1_000, 60_000);
 
-/// A finished run. Its signatures and its ticket are made on delivery, because they may be out of
-/// date by then.
+/// A finished run. Its signatures and its ticket are created on delivery, because earlier ones
+/// could be out of date by then.
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(super) struct RunResult<Output = Archive> {
     pub(super) report: TaskReport,
@@ -90,17 +90,22 @@ impl<A> RunResult<A> {
 impl Host {
     /// Stores a run's result after `delay`, or when the node stops. Deletes it when the run is
     /// forgotten.
-    pub(super) fn spawn_store(&self, run: &Arc<Run>, delay: Duration) {
+    pub(super) fn spawn_store(&self, run: &Arc<HostRun>, delay: Duration) {
         let services = Arc::clone(&self.services);
         let run = Arc::clone(run);
         spawn("task-result", async move {
             tokio::select! {
-                biased;
-                () = run.forgotten.cancelled() => return,
-                // The runtime is about to stop, so there is no time for the blocking pool.
-                () = services.shutdown.cancelled() => return drop(write(&services, &run, None)),
-                () = sleep(delay) => {}
-            }
+                            biased;
+                            () = run.forgotten.cancelled() => return,
+                            // The runtime is about to stop, so there is no time for the blocking pool.
+            () = services.shutdown.cancelled() => {
+                                if let Err(error) = write(&services, &run, None) {
+                                    tracing::debug!(%error, "cannot store a result at shutdown");
+                                }
+                                return;
+                            }
+                            () = sleep(delay) => {}
+                        }
 
             for retries in 0.. {
                 let writer = Arc::clone(&services);
@@ -158,7 +163,7 @@ impl Host {
             id: stored.id,
             serial: stored.serial,
         };
-        let run = Arc::new(Run::new(key, stored.payment, false));
+        let run = Arc::new(HostRun::new(key, stored.payment, false));
 
         let reopened = stored
             .checkpoint
@@ -217,11 +222,11 @@ impl Host {
     }
 }
 
-/// Makes a run's result and checkpoint durable. While it has no result, `stopped` stands in. This
-/// function blocks.
+/// Makes a run's result and checkpoint durable. If the run has no result yet, stores the
+/// placeholder `stopped` instead. This function blocks.
 pub(super) fn write(
     services: &Services,
-    run: &Run,
+    run: &HostRun,
     stopped: Option<&RunResult>,
 ) -> Result<(), Failure> {
     let _storing = run.storing.lock();
@@ -270,7 +275,7 @@ pub(super) fn write(
     written.map_err(|error| Failure::internal(error.to_string()))
 }
 
-pub(super) async fn delete_when_forgotten(services: &Services, run: &Run) {
+pub(super) async fn delete_when_forgotten(services: &Services, run: &HostRun) {
     if services
         .shutdown
         .run_until_cancelled(run.forgotten.cancelled())
@@ -281,7 +286,8 @@ pub(super) async fn delete_when_forgotten(services: &Services, run: &Run) {
     }
 }
 
-/// Needs no sync: a result that comes back after a power loss only expires.
+/// Deletes a stored result, without a sync. A result that reappears after a power loss simply
+/// expires.
 fn delete(services: &Services, key: &[u8]) {
     let mut batch = Batch::default();
     batch.delete(Table::Results, key);

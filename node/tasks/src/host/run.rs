@@ -40,14 +40,14 @@ const TERMINATED: [Exit; 2] = [Exit::Signal(15), Exit::Code(143)];
 const TERMINATED_HOLD: Duration = Duration::from_secs(5);
 /// Interval at which a run whose inputs could not be fetched looks for its requester.
 const FETCH_RETRY: Duration = Duration::from_millis(250);
-/// A fetch that fails is the requester's fault only if that was heard this shortly before.
+/// A failed fetch counts against the requester only if the requester was heard within this time.
 const PRESENT_MS: u64 = 6_000;
 /// A run fails after this many failed fetches from a requester that was present.
 const FETCH_FAILURES_MAX: u32 = 2;
 
 /// A run that is in progress or has a result. It does not keep its order, whose arguments can take
 /// over 1 MiB.
-pub(super) struct Run {
+pub(super) struct HostRun {
     pub(super) key: RunRef,
     pub(super) gate: StartGate,
     pub(super) meter: FuelMeter,
@@ -65,7 +65,7 @@ pub(super) struct Run {
     pub(super) forgotten: CancellationToken,
 }
 
-impl Run {
+impl HostRun {
     pub(super) fn new(key: RunRef, payment: Option<PaymentTerms>, is_held: bool) -> Self {
         let gate = StartGate::default();
         Self {
@@ -97,8 +97,12 @@ impl Run {
 
 impl Host {
     /// Starts to execute an order that the table of runs has accepted.
-    pub(super) fn spawn_run(self: &Arc<Self>, key: RunRef, accepted: AcceptedOrder) -> Arc<Run> {
-        let run = Arc::new(Run::new(
+    pub(super) fn spawn_run(
+        self: &Arc<Self>,
+        key: RunRef,
+        accepted: AcceptedOrder,
+    ) -> Arc<HostRun> {
+        let run = Arc::new(HostRun::new(
             key,
             accepted.admission.payment,
             accepted.order.is_held,
@@ -138,7 +142,7 @@ impl Host {
     /// kills its program at once, because nobody will get its files.
     async fn supervise(
         self: &Arc<Self>,
-        run: &Run,
+        run: &HostRun,
         accepted: AcceptedOrder,
     ) -> Result<RunResult, Failure> {
         let AcceptedOrder {
@@ -153,14 +157,14 @@ impl Host {
             biased;
             () = run.forgotten.cancelled() => Err(Failure::unavailable("the run was cancelled")),
             refusal = self.executor.kill_switch.enforce(order.agent, work, &run.gate) => Err(refusal),
-            refusal = Box::pin(self.unpaid(run)) => Err(refusal),
+            refusal = Box::pin(self.wait_until_abandoned(run)) => Err(refusal),
             result = Box::pin(self.execute(run, &order, inline, admission)) => result,
             never = Box::pin(self.report_progress(run, work)) => match never {},
         }
     }
 
     /// Reports how a run has ended.
-    fn conclude(self: &Arc<Self>, run: &Run, outcome: Result<RunResult, Failure>) {
+    fn conclude(self: &Arc<Self>, run: &HostRun, outcome: Result<RunResult, Failure>) {
         // A short run ends before its start is reported.
         if let Some(start) = run.hold.as_ref().and_then(Hold::started) {
             self.report(run, RunEvent::Running);
@@ -207,7 +211,7 @@ impl Host {
     /// both steps.
     async fn execute(
         &self,
-        run: &Run,
+        run: &HostRun,
         order: &RunOrder,
         inline: Vec<Vec<u8>>,
         Admission { origin, payer, .. }: Admission,
@@ -257,7 +261,11 @@ impl Host {
     }
 
     /// Stores the inputs that came with the order, so that they need not be fetched.
-    async fn store_inputs(&self, run: &Run, inputs: Vec<Vec<u8>>) -> Result<Vec<Lease>, Failure> {
+    async fn store_inputs(
+        &self,
+        run: &HostRun,
+        inputs: Vec<Vec<u8>>,
+    ) -> Result<Vec<Lease>, Failure> {
         let blobs = &self.services.blobs;
         let requester = run.key.requester;
         let stored = inputs
@@ -280,7 +288,7 @@ impl Host {
     /// may have gone to sleep.
     async fn fetch(
         &self,
-        run: &Run,
+        run: &HostRun,
         work: &Work,
         ticket: &Ticket,
         origin: Origin,
@@ -311,7 +319,7 @@ impl Host {
     }
 
     /// Reports the start of a run, and what it does until it ends.
-    async fn report_progress(self: &Arc<Self>, run: &Run, work: &Work) -> Infallible {
+    async fn report_progress(self: &Arc<Self>, run: &HostRun, work: &Work) -> Infallible {
         run.gate.started().await;
         self.report(run, RunEvent::Running);
         let fuel = async {
@@ -336,10 +344,18 @@ impl Host {
         pending().await
     }
 
-    /// Any requester can send a job that fails, or an input that a program refuses. Neither counts
-    /// against the agent.
-    fn note_reliability(&self, run: &Run, order: &RunOrder, finished: &Result<Finished, Failure>) {
-        let Some(agent) = order.agent.filter(|_| run.key.requester != self.me()) else {
+    /// Updates an agent's reliability after a run. A job that fails, or an input that a program
+    /// refuses, does not count against the agent, because any requester can send those.
+    fn note_reliability(
+        &self,
+        run: &HostRun,
+        order: &RunOrder,
+        finished: &Result<Finished, Failure>,
+    ) {
+        if run.key.requester == self.me() {
+            return;
+        }
+        let Some(agent) = order.agent else {
             return;
         };
         match (finished, &order.work) {
@@ -361,7 +377,7 @@ impl Host {
     }
 
     /// Returns for how long the requester of a run has been silent, in milliseconds.
-    pub(super) fn silent_ms(&self, run: &Run) -> u64 {
+    pub(super) fn silent_ms(&self, run: &HostRun) -> u64 {
         self.table
             .lock()
             .machine

@@ -64,7 +64,8 @@ fn mark(mut tasks: Vec<Task>, event: &Event) -> Vec<Task> {
     tasks.dedup_by_key(|task| task.0.task.id());
     tasks.retain(|task| task.0.task.record().ended().is_none());
 
-    // A queued task may already wait on a host, behind one of the running tasks.
+    // Cancel queued tasks first. One may already wait on a host, and would start as soon as a
+    // running task ends.
     tasks.sort_by_cached_key(|task| task.0.task.shown(TaskState::Running) == TaskState::Running);
 
     for Task(SharedTask { task, .. }) in &tasks {

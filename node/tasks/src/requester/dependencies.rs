@@ -66,7 +66,7 @@ pub(super) fn find(
     submission.spec.options.after.iter().map(find).collect()
 }
 
-/// Waits until a blocked task may start, or has ended. Either is in its record afterwards.
+/// Waits until a blocked task may start or must end, and logs that outcome in its record.
 pub(super) async fn wait(shared: &SharedTask, admission: &mut Admission) {
     let task = &shared.task;
     let dependencies = std::mem::take(&mut *task.dependencies.lock());
@@ -252,7 +252,7 @@ impl Dependency {
 
     async fn succeeded(&self) -> Result<Hash, Failure> {
         let task = &self.shared.task;
-        let _turn = self.watching.lock().await;
+        let _watching = self.watching.lock().await;
         // A retry may reopen the task at any time.
         while task.status().outcome() != TaskState::Done {
             self.check()?;

@@ -150,7 +150,7 @@ impl<'a> DriverLoop<'a> {
             self.advance();
             self.task.set_reason(self.driver.payment_delay());
         }
-        self.commit(Uftns::ZERO);
+        self.publish_commitment(Uftns::ZERO);
     }
 
     /// Waits for an input, and gives the driver all that have arrived.
@@ -183,7 +183,7 @@ impl<'a> DriverLoop<'a> {
             self.place_parts();
         }
         self.driver.advance();
-        self.commit(self.driver.commitment());
+        self.publish_commitment(self.driver.commitment());
     }
 
     fn place_parts(&mut self) {
@@ -200,8 +200,8 @@ impl<'a> DriverLoop<'a> {
         }
     }
 
-    /// Tells the node's other tasks how much of the payer's balance this one may need.
-    fn commit(&self, amount: Uftns) {
+    /// Tells the node's other tasks how much of the payer's balance this task may need.
+    fn publish_commitment(&self, amount: Uftns) {
         let submission = self.task.submission();
         let commitments = &self.shared.context.commitments;
         commitments.set(submission.payer, submission.spec.id, amount);

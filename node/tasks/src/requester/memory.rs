@@ -27,7 +27,7 @@ const PINS_MAX: usize = 10_000;
 /// The requester's memory.
 pub(super) struct Memory {
     path: PathBuf,
-    known: Mutex<Known>,
+    persistent: Mutex<Persistent>,
     /// Serialises writes of the file.
     saving: Mutex<()>,
     /// Results by job hash. After a restart, they are rebuilt from the tasks' journals.
@@ -35,10 +35,10 @@ pub(super) struct Memory {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Known {
+struct Persistent {
     hosts: BTreeMap<NodeId, Trust>,
     pins: BTreeMap<AgentName, AccountId>,
-    /// The short names that do not stand for everyone.
+    /// The members that each short agent name refers to, unless that is everyone.
     #[serde(default)]
     reaches: BTreeMap<AgentName, Reach>,
 }
@@ -53,18 +53,18 @@ struct Cached {
 impl Memory {
     pub(super) fn open(dir: &Path) -> Result<Self, FileError> {
         let path = dir.join(FILE);
-        let known = Mutex::new(private_file::load(&path)?);
+        let persistent = Mutex::new(private_file::load(&path)?);
         let results = Mutex::new(LruCache::new(RESULTS_MAX));
         Ok(Self {
             path,
-            known,
+            persistent,
             saving: Mutex::default(),
             results,
         })
     }
 
     pub(super) fn trust(&self, host: NodeId) -> Trust {
-        self.known
+        self.persistent
             .lock()
             .hosts
             .get(&host)
@@ -75,7 +75,7 @@ impl Memory {
     /// Returns the hosts that have recently signed a false receipt.
     pub(super) fn banned(&self) -> Vec<NodeId> {
         let at = now();
-        self.known
+        self.persistent
             .lock()
             .hosts
             .iter()
@@ -87,14 +87,14 @@ impl Memory {
     /// Records a matching result. Returns whether to call [`Self::save`]. Losing a few matches in a
     /// crash is harmless.
     pub(super) fn on_match(&self, host: NodeId, price: Uftns) -> bool {
-        let mut known = self.known.lock();
-        let trust = known.hosts.entry(host).or_default();
+        let mut persistent = self.persistent.lock();
+        let trust = persistent.hosts.entry(host).or_default();
         trust.on_match(price);
         trust.matches.is_multiple_of(10)
     }
 
     pub(super) fn on_lie(&self, host: NodeId) {
-        self.known
+        self.persistent
             .lock()
             .hosts
             .entry(host)
@@ -103,27 +103,27 @@ impl Memory {
     }
 
     pub(super) fn pinned(&self, name: AgentName) -> Option<AccountId> {
-        self.known.lock().pins.get(&name).copied()
+        self.persistent.lock().pins.get(&name).copied()
     }
 
     /// Pins a name unless it is already pinned. Returns whether to call [`Self::save`].
     pub(super) fn pin(&self, name: AgentName, owner: AccountId) -> bool {
-        let mut known = self.known.lock();
-        let is_new = known.pins.len() < PINS_MAX && !known.pins.contains_key(&name);
+        let mut persistent = self.persistent.lock();
+        let is_new = persistent.pins.len() < PINS_MAX && !persistent.pins.contains_key(&name);
         if is_new {
-            known.pins.insert(name, owner);
+            persistent.pins.insert(name, owner);
         }
         is_new
     }
 
     pub(super) fn reach(&self, name: AgentName) -> Reach {
-        let known = self.known.lock();
-        known.reaches.get(&name).copied().unwrap_or_default()
+        let persistent = self.persistent.lock();
+        persistent.reaches.get(&name).copied().unwrap_or_default()
     }
 
     /// Records which members a short name stands for. Returns whether to call [`Self::save`].
     pub(super) fn set_reach(&self, name: AgentName, reach: Reach) -> bool {
-        let reaches = &mut self.known.lock().reaches;
+        let reaches = &mut self.persistent.lock().reaches;
         if reach == Reach::Everyone {
             return reaches.remove(&name).is_some();
         }
@@ -133,9 +133,9 @@ impl Memory {
 
     /// Writes trust and pins to disk. This function blocks.
     pub(super) fn save(&self) {
-        let _turn = self.saving.lock();
-        let known = self.known.lock().clone();
-        if let Err(error) = private_file::save(&self.path, &known) {
+        let _saving = self.saving.lock();
+        let persistent = self.persistent.lock().clone();
+        if let Err(error) = private_file::save(&self.path, &persistent) {
             tracing::warn!(%error, "cannot save the trust in hosts and the pinned agent names");
         }
     }
@@ -158,8 +158,9 @@ impl Memory {
         );
     }
 
-    /// Returns a job's result if it was checked at least as strictly as `verify`, and its host has
-    /// not lied since. The time is that at which its task was submitted.
+    /// Returns a job's cached result, and when its task was submitted. The result must have been
+    /// verified at least as strictly as `verify`. Unless it was verified itself, its host must not
+    /// have lied since.
     pub(super) fn recall(&self, job: &Hash, verify: Verify) -> Option<(PartResult, TimeMs)> {
         let mut results = self.results.lock();
         let cached = results.get(job)?;

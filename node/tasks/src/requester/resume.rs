@@ -20,9 +20,9 @@ use crate::services::blocking;
 /// After a restart, this many of a running task's latest results are released again.
 const UNRELEASED_MAX: usize = 1_024;
 
-/// Protects the inputs and unread outputs of stored tasks until they are leased. The first lease
-/// after a start hashes its blob, so a long queue needs more than the minute for which the store
-/// keeps everything.
+/// Protects the inputs and unread outputs of stored tasks from eviction until they are leased. The
+/// blob store evicts nothing in its first minute, but that is too short for a long queue, because
+/// the first lease of each blob hashes it.
 pub(super) fn protect_blobs<'a>(
     context: &Context,
     tasks: impl Iterator<Item = &'a Task>,

@@ -22,8 +22,8 @@ use crate::services::blocking;
 const SWEEP_EVERY: Duration = Duration::from_secs(2);
 
 impl Task {
-    /// Returns whether the token that submitted the task was revoked. An agent's spending limit
-    /// has no name here, and revoking that only renews it.
+    /// Returns whether the token that submitted the task was revoked. An attached agent's spending
+    /// limit is a token without a name. It does not count, because revoking it only renews it.
     pub(super) fn is_token_revoked(&self) -> bool {
         let tokens = &self.0.context.services.tokens;
         match self.submitter().payer() {

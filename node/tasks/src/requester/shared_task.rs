@@ -33,13 +33,16 @@ impl SharedTask {
     pub(super) fn finish(&self, part: u32, result: PartResult, output: Lease, is_free: bool) {
         self.remember(part, &result);
         self.keep_output(part, output);
-        let free_run = result.run.filter(|_| is_free);
+        let run = result.run;
         self.task.log(Event::Finished { part, result });
         self.task.release_old_checkpoints(part);
 
-        // Where work is paid, free runs stay off the ledger, and the next payment states the extra
-        // runs.
-        if let Some(run) = free_run.filter(|_| !self.context.services.kind().is_work_paid()) {
+        // Where work is paid, free runs stay off the ledger, and the next payment reports the
+        // extra runs.
+        if is_free
+            && !self.context.services.kind().is_work_paid()
+            && let Some(run) = run
+        {
             let submission = self.task.submission();
             let purpose = submission.spec.options.purpose.unwrap_or_default();
             let submitter = submission.person().submitter();
@@ -58,8 +61,8 @@ impl SharedTask {
         self.task.outputs().insert(part, output);
     }
 
-    /// Adds a result to the cache, if the program allows that. A native failure may be the fault of
-    /// its host.
+    /// Adds a result to the cache, if the program allows that. A native failure is not cached,
+    /// because its host may be at fault.
     pub(super) fn remember(&self, part: u32, result: &PartResult) {
         let submission = &self.task.submission();
         let Some(key) = submission.cache_key(part) else {
@@ -93,13 +96,16 @@ impl SharedTask {
         }
 
         self.task.log(Event::Settled);
-        // No later event writes those that a full disk has refused, and without them a restart
-        // would resume the task.
+        // Retry the events that a full disk has refused. No later event would write them, and
+        // without them a restart would resume the task.
         let task = Arc::clone(&self.task);
         let flush = async move {
             for retries in 0.. {
-                if task.journal.flush().is_ok() {
-                    break;
+                match task.journal.flush() {
+                    Ok(()) => break,
+                    Err(error) => {
+                        tracing::debug!(%error, "cannot flush a settled task's journal yet")
+                    }
                 }
                 tokio::time::sleep(DISK_RETRY.delay(retries)).await;
             }
@@ -120,10 +126,11 @@ impl SharedTask {
         }
     }
 
-    /// May be repeated after an error or a crash at any step.
+    /// Refunds a token and logs the settlement. It is idempotent, so it may be repeated after an
+    /// error or a crash at any step.
     async fn try_refund(&self, token: TokenId, cost: Uftns) -> Result<(), Failure> {
-        // The task's end is on disk first, so that it cannot continue with money that it has
-        // returned.
+        // Sync the task's end first, so that after a crash it cannot resume with money that it has
+        // already returned.
         let task = Arc::clone(&self.task);
         blocking(move || {
             task.journal

@@ -66,8 +66,8 @@ pub(super) struct AgentSearch<'a> {
     wait_ms: u64,
     /// Whether all members with the agent share the task, including those that are offline now.
     is_pooled: bool,
-    /// Whether the task is also shared with members who charge for what this node's own agent does
-    /// for free.
+    /// Whether the task is a batch. A batch is shared even with members who charge for what this
+    /// node's own agent does for free.
     is_batch: bool,
     /// Whether agents that are known but absent count if none is available.
     accepts_absent: bool,
@@ -195,11 +195,8 @@ pub(super) async fn prepare(
 /// Fills in the options that depend on the kind of mesh. Refuses secrets that a stranger could
 /// receive.
 fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Result<(), TaskError> {
-    if let Some(option) = spec
-        .program
-        .connectivity()
-        .option()
-        .filter(|_| !kind.is_membership_closed())
+    if !kind.is_membership_closed()
+        && let Some(option) = spec.program.connectivity().option()
     {
         return Err(TaskError::Invalid(format!(
             "{option} works only in a private mesh"
@@ -346,7 +343,7 @@ pub(super) async fn lease_remaining_inputs(
             files.into_iter().chain(module).filter_map(|blob| blobs.get(me, &blob)).collect();
         for tree in trees {
             match blobs.tree(me, &tree) {
-                Ok(found) => leases.extend(found.1),
+Ok((_, tree_leases)) => leases.extend(tree_leases),
                 Err(error) => tracing::warn!(rate_limited = true, %error, "cannot lease a resumed task's mount"),
             }
         }
@@ -487,9 +484,8 @@ pub(super) async fn find_agents(
         owners.remove(&own);
     }
 
-    if let Some(name) = query
-        .name
-        .filter(|_| !shares_names || owners.contains(&own))
+    if (!shares_names || owners.contains(&own))
+        && let Some(name) = query.name
     {
         if owners.len() > 1 && !owners.contains(&own) {
             return Err(TaskError::Conflict(format!(
@@ -651,7 +647,7 @@ pub(super) async fn find_records(
         records
     };
 
-    // A name starts wider, in order to notice a second owner.
+    // A search by name starts wider, so that it notices a second owner of the name.
     let mut breadth = if query.name.is_some() {
         Breadth::Medium
     } else {
@@ -698,7 +694,9 @@ async fn why_absent(
     }
 
     // It may also be a subscriber, which takes no jobs.
-    if let Some(name) = query.name.filter(|_| records.is_empty()) {
+    if records.is_empty()
+        && let Some(name) = query.name
+    {
         let subscribers = Query {
             capabilities: Capabilities::ACTUATE,
             state: None,

@@ -46,7 +46,7 @@ pub(super) struct Survey {
     pub(super) is_partial: bool,
     /// The answers of the hosts that made no offer.
     pub(super) refusals: Vec<(NodeId, Failure)>,
-    /// True if one of them is only offline or busy.
+    /// True if one of those hosts is only offline or busy.
     pub(super) has_absent_host: bool,
     /// The hosts that this node itself has left out, with the reasons.
     exclusions: Vec<(NodeId, Failure)>,
@@ -120,8 +120,9 @@ impl Surveyor<'_> {
         self.expect_temporary_members(survey)
     }
 
-    /// Counts an open invitation for temporary members as an absent host. Otherwise the tasks that
-    /// only they can run would fail between two allocations.
+    /// Counts an open invitation for temporary members as an absent host. Otherwise, tasks that
+    /// only such members can run would fail while none is present, for example between two Slurm
+    /// allocations.
     fn expect_temporary_members(&self, survey: &mut Survey) -> Result<(), StateError> {
         let may_use_newcomer =
             self.submission.agents.is_none() && self.submission.spec.options.hosts.is_empty();
@@ -204,8 +205,8 @@ impl Surveyor<'_> {
         Ok(())
     }
 
-    /// A task that may wait for weeks asks for offers, because each refused order would enter its
-    /// journal.
+    /// Returns whether the task may wait for its hosts for a long time. Such a task asks for offers
+    /// first, because each refused order would enter its journal.
     fn is_patient(&self) -> bool {
         let spec = &self.submission.spec;
         spec.awaits_agent()
@@ -397,7 +398,7 @@ impl Surveyor<'_> {
         let purpose = self.submission.spec.options.purpose.unwrap_or_default();
         let executor = &self.context.executor;
         let slots = executor.displaceable_slots(self.submission.person(), program, purpose);
-        // The run reports the same error.
+        // Ignore an error here, because the run will report the same one.
         slots.unwrap_or(0)
     }
 
@@ -412,7 +413,7 @@ impl Surveyor<'_> {
 
         for row in rows.filter(|row| (row.is_present && is_current(row.agent)) || self.is_patient())
         {
-            if self.closes_cycle(survey, row.agent) {
+            if self.reject_if_cycle(survey, row.agent) {
                 continue;
             }
             if !self.submission.submitter.has_owner_rights()
@@ -466,7 +467,7 @@ impl Surveyor<'_> {
 
     fn add_agents(&self, survey: &mut Survey, ranked: &Shortlist) -> Result<(), StateError> {
         for (record, standing) in ranked {
-            if self.closes_cycle(survey, record.agent) {
+            if self.reject_if_cycle(survey, record.agent) {
                 continue;
             }
             let host = Candidate {
@@ -489,7 +490,7 @@ impl Surveyor<'_> {
     }
 
     /// Returns whether `agent` itself waits for this task. If so, records that as the obstacle.
-    pub(super) fn closes_cycle(&self, survey: &mut Survey, agent: AgentId) -> bool {
+    pub(super) fn reject_if_cycle(&self, survey: &mut Survey, agent: AgentId) -> bool {
         let callers = &self.submission.spec.options.callers;
         let Some(start) = callers.iter().position(|caller| *caller == agent) else {
             return false;
@@ -533,8 +534,8 @@ impl Surveyor<'_> {
         })
     }
 
-    /// Returns a host's sandbox, idle and free. Only a private mesh believes a host's `reading` and
-    /// its claimed country.
+    /// Returns a candidate for a host's sandbox, with no load and no price. Only a private mesh
+    /// trusts the host's intensity `reading` and its claimed country.
     pub(super) fn candidate(
         &self,
         host: NodeId,
@@ -589,8 +590,8 @@ fn agent_candidate(record: &Record, host: Candidate, kind: NetworkKind) -> Candi
     }
 }
 
-/// Returns the class of the agents with a skill, if they are people. That of a program depends on
-/// its measured speed.
+/// Returns the agent class that a skill requires. Only reviewers, who are people, have a fixed
+/// class. A program's class depends on its measured speed.
 pub(super) fn required_class(skill: Skill) -> Option<AgentClass> {
     (skill == Skill::Review).then(|| skill.class())
 }

@@ -307,7 +307,7 @@ impl Task {
         let admission = self.0.context.backlog.admit(&task.submission(), inputs)?;
 
         // Another retry may have started during the waits above, so check again under the lock.
-        let _turn = task.retrying.lock().await;
+        let _retrying = task.retrying.lock().await;
         let status = self.status();
         let resources = changed_resources(&task.submission().spec.program, limits)?;
         let failed = failed || task.submission().agents.is_some();

@@ -41,7 +41,7 @@ use super::storage::stored_task::StoredTask;
 use super::submission::commitments::Commitments;
 use super::submission::new_task::NewTask;
 use super::submission::token_rights::{advance, authorize, check_program, lease_own_inputs};
-use super::submission::turns::Turns;
+use super::submission::turns::SubmissionLocks;
 use super::submission::uploads::Uploads;
 use super::submission::{
     AgentSearch, find_agents, lease_inputs, prepare, store_inputs, sync_inputs,
@@ -74,9 +74,9 @@ pub(crate) struct Tasks {
     dir: PathBuf,
     tasks: Arc<RetainedTasks>,
     damaged: BTreeMap<Hash, DamagedTask>,
-    turns: Turns,
-    /// Held from counting a token's programs until its new one is admitted, so that no two get the
-    /// last free place.
+    submission_locks: SubmissionLocks,
+    /// Held from counting a token's programs until its new one is admitted, so that two submissions
+    /// cannot both take the last free slot.
     program_admission: tokio::sync::Mutex<()>,
     next_sequence: AtomicU64,
 }
@@ -162,9 +162,9 @@ impl Tasks {
             // If a dependency is missing, the wait cancels the task.
             if is_blocked
                 && stored.record().ended().is_none()
-                && let Ok(found) = dependencies::find(&stored.submission(), &tasks)
+                && let Ok(awaited) = dependencies::find(&stored.submission(), &tasks)
             {
-                *stored.dependencies.lock() = found.iter().map(Dependency::on).collect();
+                *stored.dependencies.lock() = awaited.iter().map(Dependency::on).collect();
             }
             resume(task, &mut idle, protection.clone());
         }
@@ -179,7 +179,7 @@ impl Tasks {
             dir: dir.to_owned(),
             tasks: retained,
             damaged,
-            turns: Turns::new(),
+            submission_locks: SubmissionLocks::new(),
             program_admission: tokio::sync::Mutex::default(),
             next_sequence: AtomicU64::new(next_sequence),
         })
@@ -190,7 +190,7 @@ impl Tasks {
         spec.check()
             .map_err(|error| TaskError::Invalid(error.to_string()))?;
 
-        let _turn = self.turns.take(spec.id, new.submitter).await;
+        let _submitting = self.submission_locks.lock(spec.id, new.submitter).await;
         if let Some(damaged) = self.damaged.get(&spec.id) {
             return Err(damaged.refusal());
         }
@@ -210,8 +210,8 @@ impl Tasks {
         let fallback = new
             .has_free_fallback
             .then(|| new.clone().free_on(self.context.services.me()));
-        // A start takes locks that all callers need. The turns and the budgets for bodies and
-        // listings bound it.
+        // Bypass the API's gate, because a start takes locks that all callers need. The submission
+        // locks and the budgets for bodies and listings bound it instead.
         match (gate::exempt(self.start(new)).await, fallback) {
             (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => {
                 tracing::debug!(
@@ -248,8 +248,8 @@ impl Tasks {
         if submission.spec.options.after.is_empty() {
             return Ok(Vec::new());
         }
-        let found = dependencies::find(submission, &self.lock())?;
-        Ok(blocking(move || found.iter().map(Dependency::on).collect()).await)
+        let awaited = dependencies::find(submission, &self.lock())?;
+        Ok(blocking(move || awaited.iter().map(Dependency::on).collect()).await)
     }
 
     /// Stores a task with an unused id, charges its token, and starts it.

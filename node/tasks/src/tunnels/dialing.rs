@@ -54,7 +54,9 @@ impl JobTunnels {
             if job.connectivity.ranks.is_some() {
                 job.run.scheduled().await;
                 // If this fails, the first connection asks again.
-                drop(self.ranks_of(job.key, &job.run).await);
+                if let Err(error) = self.ranks_of(job.key, &job.run).await {
+                    tracing::debug!(%error, "cannot get the ranks of a job yet");
+                }
             }
             std::future::pending().await
         };
@@ -79,11 +81,11 @@ impl JobTunnels {
     async fn carry(self: Arc<Self>, job: DialingJob, dial: Dial) -> io::Result<()> {
         let opened = async {
             Ok((
-                job.run.take_place()?,
-                self.open_patiently(&job, dial.address).await?,
+                job.run.acquire_tunnel_permit()?,
+                self.open_with_retries(&job, dial.address).await?,
             ))
         };
-        let (_place, Tunnel { stream, lease }) = match opened.await {
+        let (_permit, Tunnel { stream, lease }) = match opened.await {
             Ok(opened) => opened,
             Err(failure) => {
                 dial.refuse(&failure).await;
@@ -96,7 +98,7 @@ impl JobTunnels {
             .await
     }
 
-    async fn open_patiently(
+    async fn open_with_retries(
         &self,
         job: &DialingJob,
         address: SocketAddrV4,

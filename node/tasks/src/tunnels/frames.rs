@@ -11,13 +11,13 @@ use rustix::net::sockopt::set_socket_linger;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, split};
 use tokio::net::TcpStream;
 
-/// A frame's data, with its kind and its length.
+/// Maximum size of an encoded frame: its data, plus 5 bytes for its kind and its length.
 const FRAME_BYTES_MAX: usize = FRAME_DATA_BYTES_MAX + 5;
 
 /// Reads one frame.
 ///
 /// # Errors
-/// Fails if the tunnel ends, or has something else.
+/// Fails if the tunnel ends, or its next bytes are not a frame.
 pub async fn read(tunnel: &mut (impl AsyncRead + Unpin)) -> io::Result<Frame> {
     borsh::from_slice(&read_frame(tunnel, FRAME_BYTES_MAX).await?)
 }

@@ -107,14 +107,14 @@ enum Endpoint {
     Port {
         socket: TcpStream,
         run: Arc<LiveRun>,
-        _place: OwnedSemaphorePermit,
+        _permit: OwnedSemaphorePermit,
     },
     Shell {
         shell: RunningShell,
         run: Arc<LiveRun>,
-        _place: OwnedSemaphorePermit,
+        _permit: OwnedSemaphorePermit,
     },
-    /// The connection has a place with the rank that has opened it.
+    /// It needs no permit, because it counts against the limit of the rank that has opened it.
     Rank(TcpStream),
     Gateway {
         stream: DuplexStream,
@@ -286,18 +286,18 @@ impl JobTunnels {
         match destination {
             Destination::Submitter { run: id, target } => {
                 let run = executor.reachable_run((opener, id))?;
-                let place = run.take_place()?;
+                let permit = run.acquire_tunnel_permit()?;
                 run.portal.note_use();
                 Ok(match target {
                     Target::Port(port) => Endpoint::Port {
                         socket: run.portal.connect(id.part, port).await?,
                         run,
-                        _place: place,
+                        _permit: permit,
                     },
                     Target::Shell(shell) => Endpoint::Shell {
                         shell: run.portal.start_shell(shell).await?,
                         run,
-                        _place: place,
+                        _permit: permit,
                     },
                 })
             }
@@ -359,7 +359,7 @@ impl Endpoint {
             Self::Port {
                 socket,
                 run,
-                _place,
+                _permit,
             } => {
                 lease
                     .guard(
@@ -368,7 +368,11 @@ impl Endpoint {
                     )
                     .await
             }
-            Self::Shell { shell, run, _place } => {
+            Self::Shell {
+                shell,
+                run,
+                _permit,
+            } => {
                 lease
                     .guard(|| true, shell::serve(shell, tunnel, &run.portal))
                     .await

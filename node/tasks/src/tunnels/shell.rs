@@ -12,8 +12,8 @@ use tokio::time::sleep;
 
 use super::{ByteStream, frames};
 
-/// After its exit, a shell's output ends with a pause of this length. Its background programs may
-/// hold the streams.
+/// After a shell exits, its output counts as complete once it pauses for this long. Its background
+/// programs may keep the streams open.
 const DRAIN_PAUSE: Duration = Duration::from_millis(200);
 /// How long the user gets to close the tunnel. Closing it here, with input on its way, could
 /// discard the last output.
@@ -94,7 +94,8 @@ pub(super) async fn serve(
     }
 }
 
-/// A terminal ends with an error, so every error counts as the end.
+/// Reads a pipe in chunks. Any error ends the stream, because a terminal signals its end with an
+/// error.
 fn chunks(pipe: pipe::Receiver) -> impl Stream<Item = Vec<u8>> {
     stream::unfold(pipe, |mut pipe| async move {
         let mut chunk = Vec::with_capacity(FRAME_DATA_BYTES_MAX);

@@ -26,8 +26,8 @@ impl EnvelopeCodec {
 
     /// Returns a timestamp for a local event.
     pub fn stamp(&mut self, now: MeshTimeUs) -> Hlc {
-        // No peer can move the clock this far ahead, so mesh time has gone back. Peers would ignore
-        // the old time.
+        // No peer can move the clock this far ahead, so mesh time must have stepped back. Reset the
+        // clock, because peers would ignore timestamps that far in the future.
         if self.clock.last().wall.since_us(now) > 2 * MAX_AHEAD_US {
             self.clock = HlcClock::new();
         }

@@ -1,8 +1,9 @@
 //! Establishes a bulk connection in the way that has worked for the main connection.
 //!
-//! The node that dialled the main connection dials the same address again, and the other node asks
-//! it to. For a second hole punch, both bind a new port and assume that their NATs preserve its
-//! number. No peer can name an IP address, so none can aim a dial at a third party.
+//! The node that dialled the main connection dials the same address again. If the other node wants
+//! the connection, it asks the first one to dial. For a second hole punch, both bind a new port and
+//! assume that their NATs preserve its number. A peer never supplies an IP address, so it cannot
+//! direct a dial at a third party.
 
 use std::error::Error;
 use std::io;
@@ -27,7 +28,7 @@ use crate::transport::resolver;
 /// The first byte that a dialler sends. A main connection starts with 19, the length of
 /// multistream-select's header.
 const PREFACE: u8 = b'B';
-/// The signals of one peer. Each makes this node dial.
+/// Rate limit on one peer's [`Signal`]s, each of which makes this node dial.
 const SIGNALS: RateLimit = RateLimit {
     name: "bulk dial",
     from: PeerClass::Member,
@@ -96,8 +97,9 @@ impl Bulk {
         }
     }
 
-    /// Tries both ways, because an ordinary dial may have passed through a hole, and a hole punch
-    /// may have reached an open port.
+    /// Tries a direct dial and a hole punch, starting with the method of the main connection. The
+    /// other method may be the one that works: the main dial may have passed through an open NAT
+    /// mapping, and the main hole punch may have reached an open port.
     async fn dial_or_punch(self: &Arc<Self>, main: &Arc<Main>) -> Result<(), BulkError> {
         let dial = Box::pin(async { timeout(self.timing.handshake, self.dial(main)).await? });
         let punch = Box::pin(async { timeout(self.timing.handshake, self.punch(main)).await? });

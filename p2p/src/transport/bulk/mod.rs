@@ -53,7 +53,8 @@ use crate::spawner::TaskKind;
 
 /// Delay after a failed attempt to connect.
 const RETRY: Backoff = Backoff::from_millis(50, 300_000);
-/// Streams wait for this many retries, because a busy peer refuses some handshakes.
+/// Streams wait for this many retries before they fall back to the main connection, because a busy
+/// peer refuses some handshakes.
 const AWAITED_RETRIES: u32 = 4;
 /// Streams wait this long for a connection, besides its round trips. That allows for one lost SYN.
 const WAIT_MIN: Duration = Duration::from_secs(2);
@@ -109,8 +110,8 @@ struct State {
     /// There are several if both ends connect at once. New streams use the last one.
     connections: Vec<Connection>,
     is_connecting: bool,
-    /// The time until which streams wait for a connection. Only a success resets it, so a path that
-    /// allows no second connection delays streams once.
+    /// The time until which streams wait for a connection. Only a successful connection resets it,
+    /// so a path that allows no second connection delays streams only once.
     wait_until: Option<Instant>,
 }
 
@@ -242,19 +243,19 @@ impl Bulk {
     /// Returns a bulk connection, or starts to connect and returns the time until which to wait.
     fn demand(self: &Arc<Self>, main: &Arc<Main>) -> Result<Connection, Instant> {
         let deadline = Instant::now() + self.wait_time(&main.peer);
-        let mut found = Err(deadline);
+        let mut result = Err(deadline);
         let must_connect = main.state.send_if_modified(|state| {
-            found = match state.connections.last() {
+            result = match state.connections.last() {
                 Some(connection) => Ok(connection.clone()),
                 None => Err(*state.wait_until.get_or_insert(deadline)),
             };
-            found.is_err() && !std::mem::replace(&mut state.is_connecting, true)
+            result.is_err() && !std::mem::replace(&mut state.is_connecting, true)
         });
 
         if must_connect {
             self.spawn(main, Arc::clone(self).keep_connecting(Arc::clone(main)));
         }
-        found
+        result
     }
 
     /// Returns how long streams wait for a connection. A NAT may drop every attempt silently.
@@ -293,8 +294,8 @@ impl Bulk {
         Ok(())
     }
 
-    /// Returns the oldest main connection on a path, because both ends keep that one of two
-    /// duplicates. An unregistered peer gets no bulk connection.
+    /// Returns the oldest main connection on a path, because that is the one that both ends keep if
+    /// there are duplicates. Fails for an unregistered peer, which gets no bulk connection.
     fn main(&self, peer: PeerId, is_relayed: bool) -> Result<Arc<Main>, BulkError> {
         if self.classifier.of(&peer) == PeerClass::Unregistered {
             return Err(BulkError::NoPath(peer));

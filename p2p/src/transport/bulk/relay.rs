@@ -23,7 +23,7 @@ use crate::rate_limit::RateLimit;
 pub(super) const HOP_PREFIX: &str = "/mesh30k/bulk-hop/1/";
 /// The protocol from the relay to the destination.
 pub(super) const STOP: &str = "/mesh30k/bulk-stop/1";
-/// The handshakes that arrive through one relay.
+/// Rate limit on the handshakes that arrive through one relay.
 const HANDSHAKES: RateLimit = RateLimit {
     name: "relayed bulk handshake",
     from: PeerClass::Member,

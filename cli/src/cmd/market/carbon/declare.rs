@@ -70,8 +70,8 @@ pub(crate) struct AttestArgs {
     key: String,
 }
 
-/// Parses a declaration. `machine` has the lifetime in hours and the slots, which only hardware
-/// takes.
+/// Parses a declaration. `machine` is the lifetime in hours and the number of slots. It is valid
+/// only for a hardware declaration.
 fn parse(kind: Kind, value: &str, machine: Option<(u32, u32)>) -> Result<Declaration, UsageError> {
     let parsed = || -> Result<Declaration> {
         Ok(match (kind, machine) {
@@ -192,11 +192,11 @@ fn lines(account: &CarbonAccount) -> Vec<(&'static str, String)> {
             record.evidence.to_string()
         };
         let what = record.what;
-        let found = record.attested_by.len();
+        let attestations = record.attested_by.len();
         let needed = account.needed;
         (
             "pending",
-            format!("{what}: {found} of {needed} attestations; evidence {evidence}"),
+            format!("{what}: {attestations} of {needed} attestations; evidence {evidence}"),
         )
     }));
 

@@ -65,10 +65,7 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
         ]
     });
 
-    out.line(format!(
-        "The ledger's values at {}:",
-        utc(answer.time)
-    ));
+    out.line(format!("The ledger's values at {}:", utc(answer.time)));
     out.table(
         &["zone", "g/kWh", "table", "source", "reports"],
         &[1, 2],

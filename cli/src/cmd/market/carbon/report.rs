@@ -472,8 +472,10 @@ fn section(lines: &mut Vec<String>, title: &str, content: Vec<String>) {
 }
 
 fn hours(accounting: &CarbonTotals) -> Vec<String> {
-    let by: Vec<(TimeMs, Use)> = accounting.report().by(|key| key.hour).into_iter().collect();
-    let shown = by.get(by.len().saturating_sub(HOURS)..).unwrap_or_default();
+    let by_hour: Vec<(TimeMs, Use)> = accounting.report().by(|key| key.hour).into_iter().collect();
+    let shown = by_hour
+        .get(by_hour.len().saturating_sub(HOURS)..)
+        .unwrap_or_default();
     let most = shown
         .iter()
         .map(|(_, sum)| sum.carbon_ug)

@@ -16,7 +16,8 @@ const HOSTS_MAX: usize = 64;
 pub(super) struct KnownContexts(BTreeMap<AgentId, ContextRow>);
 
 impl KnownContexts {
-    /// Asks the hosts through this node. Only its owner may, and a host may be offline.
+    /// Asks the hosts through this node. Returns no contexts unless the user is the node's owner,
+    /// and skips hosts that do not answer.
     pub(super) fn ask(client: &ApiClient, hosts: BTreeSet<NodeId>) -> Self {
         let Ok(owner) = client.as_owner() else {
             return Self(BTreeMap::new());

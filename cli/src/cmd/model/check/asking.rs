@@ -19,7 +19,8 @@ use super::target::Target;
 use crate::cmd::questions::batch::{Batch, Slot};
 use crate::cmd::questions::failure_code;
 
-/// A server's check stops after this many failed questions. Fewer count as wrong answers.
+/// A server's check is aborted after this many failed questions. Below the limit, each failed
+/// question counts as a wrong answer.
 const FAILURES_MAX: usize = 3;
 
 /// Whether a check uses the replies of an interrupted one.
@@ -29,13 +30,13 @@ pub(super) enum Start {
     Afresh,
 }
 
-/// What a model has said to one question.
+/// A model's reply to one question.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Reply {
     /// For a refusal, the error message.
     pub(super) text: String,
     pub(super) ending: Ending,
-    /// Whether a council has needed its strongest model.
+    /// Whether a council escalated the question to its strongest model.
     pub(super) is_escalated: bool,
     pub(super) bill: Option<ModelBill>,
     pub(super) wall_ms: u64,
@@ -52,7 +53,7 @@ pub(super) enum Ending {
     Refused,
 }
 
-/// The context of the error of a server that fails the questions, although its host responds.
+/// Error context for a server that fails to answer the questions, although its host is reachable.
 #[derive(Debug, thiserror::Error)]
 #[error("the server does not answer")]
 pub(super) struct Unanswered;
@@ -60,14 +61,14 @@ pub(super) struct Unanswered;
 /// The replies so far.
 pub(super) struct Replies {
     replies: Vec<Option<Reply>>,
-    /// The errors that are the server's own.
+    /// The errors that are the server's fault; see [`Self::is_server_fault`].
     failures: Vec<ClientError>,
     /// Whether its host says that the server does not respond.
     is_failing: bool,
 }
 
 impl Start {
-    /// Returns the path of a journal, and deletes that if it must not be used.
+    /// Returns `path`, after deleting the journal there if the check starts afresh.
     pub(super) fn journal(self, path: PathBuf) -> Result<PathBuf> {
         if self == Self::Afresh {
             if_present(fs::remove_dir_all(&path))
@@ -87,7 +88,7 @@ pub(super) fn request_of(exercise: &Exercise, settings: &Settings, model: &str) 
     if request.raw("max_tokens").is_none() {
         request.set("max_tokens", &settings.max_tokens);
     }
-    // A voter gets the same instruction, so its replies here predict its votes.
+    // Council voters get the same instruction, so the model's replies here predict its votes.
     if settings.pattern.is_none() && !is_virtual(model) {
         ask_for_marked_answer(&mut request, Endpoint::Chat);
     }
@@ -148,13 +149,13 @@ impl Replies {
         }
     }
 
-    /// Returns one reply for each question, after the batch has `ended`. Fails if one is missing,
-    /// because that says nothing about the quality of the model.
+    /// Returns one reply for each question. `ended` is the result of running the batch. Fails if
+    /// the batch stopped early, because a missing reply says nothing about the model's quality.
     pub(super) fn finish(self, ended: Result<()>) -> Result<Vec<Reply>> {
         let total = self.replies.len();
         let replies: Vec<Reply> = self.replies.into_iter().flatten().collect();
         let Err(error) = ended else {
-            return unless_all_refused(replies);
+            return ensure_any_answered(replies);
         };
 
         let progress = format!(
@@ -211,8 +212,8 @@ impl Reply {
     }
 }
 
-/// A check without any answer measures nothing.
-fn unless_all_refused(replies: Vec<Reply>) -> Result<Vec<Reply>> {
+/// Fails if every question was refused, because such a check measures nothing.
+fn ensure_any_answered(replies: Vec<Reply>) -> Result<Vec<Reply>> {
     match replies.first() {
         Some(first) if replies.iter().all(|it| it.ending == Ending::Refused) => {
             Err(anyhow!("every question was refused: {}", first.text).context(Unanswered))

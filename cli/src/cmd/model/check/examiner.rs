@@ -1,4 +1,4 @@
-//! Makes the score of one server: asks it, grades its replies, and saves them with their marks.
+//! Scores one server: asks it the questions, grades its replies, and saves them with their marks.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -25,11 +25,11 @@ pub(super) struct Examiner<'a> {
     pub(super) set: &'a QuestionSet,
     request: &'a RequestArgs,
     parallel: &'a ParallelArgs,
-    /// The set's grader, with a model's name as its requests need it.
+    /// The set's grader. If it is a model, its name is resolved for use in requests.
     grader: Option<Grader>,
 }
 
-/// A score, and what it rests on.
+/// A score with its marks and other details for the report.
 pub(super) struct Measurement {
     pub(super) score: Score,
     pub(super) marks: Vec<Mark>,
@@ -84,7 +84,8 @@ impl<'a> Examiner<'a> {
     ) -> Result<Measurement> {
         let (journal, replies, resumed) = self.ask(target, start)?;
 
-        // A virtual model has no single server.
+        // All replies must come from one host and one file. A virtual model, such as `council`, is
+        // exempt.
         let bills = replies.iter().filter_map(|reply| reply.bill);
         let mut servers: BTreeSet<(NodeId, Option<Hash>)> = bills
             .filter(|_| !is_virtual(&target.model))
@@ -154,7 +155,7 @@ impl<'a> Examiner<'a> {
             .map(|(exercise, reply)| grading::by_rules(exercise, reply))
             .collect();
 
-        // A grader decides on every complete reply, and sees no other.
+        // A grader sees only the complete replies, and overrides their rule-based marks.
         let complete: Vec<(&Exercise, &Reply)> = pairs()
             .filter(|(_, reply)| reply.ending == Ending::Complete)
             .collect();
@@ -210,7 +211,8 @@ impl<'a> Examiner<'a> {
         Ok((verdicts.into_iter().flatten().collect(), journal))
     }
 
-    /// Returns one JSON line for each reply. A reply without a mark has null in its place.
+    /// Returns one JSON line for each reply. `is_right` and `basis` are null if the reply has no
+    /// mark.
     fn lines(&self, target: &Target, replies: &[Reply], marks: &[Mark]) -> String {
         let mut lines = String::new();
         for (index, (exercise, reply)) in self.set.exercises.iter().zip(replies).enumerate() {
@@ -223,7 +225,7 @@ impl<'a> Examiner<'a> {
         lines
     }
 
-    /// `server` is the host and the file that have answered.
+    /// Computes the score. `server` is the host that answered and the hash of its model file.
     fn score(
         &self,
         target: &Target,
@@ -270,7 +272,7 @@ fn grade_by_command(
     grading::by_command(shell.command(), directory, &lines)
 }
 
-/// Returns a reply with its question, as a grading command and the user get it.
+/// Returns a reply and its question as JSON, for a grading command and for the saved replies.
 fn describe(target: &Target, exercise: &Exercise, reply: &Reply) -> Value {
     let final_answer = final_answer(exercise, reply);
     json!({

@@ -19,13 +19,13 @@ use super::asking::{Ending, Reply};
 use super::set::{Exercise, MAX_TOKENS_DEFAULT};
 use crate::cmd::questions::request_of;
 
-/// A grading command gets this much time to start, and this much more for each reply.
+/// A grading command's timeout is this start-up time plus `COMMAND_REPLY_S` for each reply.
 const COMMAND_START_S: u64 = 60;
 const COMMAND_REPLY_S: u64 = 10;
-/// It may print this much. A mark takes six bytes.
+/// Maximum size of a grading command's output. One verdict takes at most six bytes (`false\n`).
 const PRINTED_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether a reply is right, and what has decided that.
+/// Whether a reply is right, and how that was decided.
 #[derive(Clone, Copy)]
 pub(super) struct Mark {
     pub(super) is_right: bool,
@@ -50,11 +50,11 @@ pub(super) fn by_rules(exercise: &Exercise, reply: &Reply) -> Mark {
             let grade = exercise.question.grade(&reply.text, &exercise.answers);
             (grade.is_right, MarkBasis::Rule(grade.basis))
         }
-        // An unfinished reply has no final answer, unless the limit allows just that, as one token
-        // does for a letter.
+        // A cut-off reply is right only if its whole text is a known answer. For example,
+        // `--max-tokens 1` is enough for the letter of a multiple-choice question.
         Ending::CutOff => {
-            let mut known = exercise.answers.iter();
-            let is_right = known.any(|answer| answer.trim() == reply.text.trim());
+            let mut answers = exercise.answers.iter();
+            let is_right = answers.any(|answer| answer.trim() == reply.text.trim());
             (is_right, MarkBasis::CutOff)
         }
         Ending::Tied => (false, MarkBasis::Tied),
@@ -106,7 +106,7 @@ pub(super) fn by_command(
     directory: &Path,
     lines: &[String],
 ) -> Result<Vec<bool>> {
-    // With files, neither side can block the other.
+    // Use files for stdin and stderr, because full pipes could deadlock the two processes.
     let mut input = tempfile::tempfile()?;
     input.write_all(lines.concat().as_bytes())?;
     input.rewind()?;
@@ -140,8 +140,8 @@ pub(super) fn by_command(
         let mut stderr = Vec::new();
         errors.rewind()?;
         errors.take(PRINTED_BYTES_MAX).read_to_end(&mut stderr)?;
-        let said = last_line(&stderr).map_or_else(String::new, |line| format!(": {line}"));
-        bail!("it ended with {status}{said}");
+        let detail = last_line(&stderr).map_or_else(String::new, |line| format!(": {line}"));
+        bail!("it ended with {status}{detail}");
     }
     parse_verdicts(&String::from_utf8_lossy(&printed), lines.len())
 }

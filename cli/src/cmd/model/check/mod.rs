@@ -91,10 +91,10 @@ pub(crate) struct CheckArgs {
     grader_command: Option<String>,
 }
 
-/// What has become of one server, or of one virtual model.
+/// The result of checking one server, or one virtual model.
 struct Checked {
     target: Target,
-    /// Its stored score, and what that rests on.
+    /// The score as the node stored it, and the measurement behind it.
     result: Result<(ScoreRow, Measurement)>,
     /// Its replies as JSON lines. They have no marks if the grader has failed.
     lines: String,
@@ -109,8 +109,9 @@ struct Check<'a> {
     failures: Vec<anyhow::Error>,
 }
 
-/// Opens a saved set by its name. A file's questions are saved under the file's name first. They
-/// never replace those of a set, which the node may repeat and share.
+/// Opens a saved question set by name, or saves a file of questions as a set named after the file.
+/// Fails instead of replacing a saved set's questions, because the node may repeat and share that
+/// set.
 pub(super) fn open_set(session: &Session, set: &str) -> Result<QuestionSet> {
     let folder = Folder::find(session, Path::new(set), None)?;
     let (set, _lock) = QuestionSet::open(folder, Ok)?;
@@ -126,8 +127,8 @@ pub(super) fn open_set(session: &Session, set: &str) -> Result<QuestionSet> {
     Ok(set)
 }
 
-/// Asks one server of a model, which need not be listed, and saves its replies. The node does not
-/// get the score.
+/// Scores one server of a model, and saves its replies. The model need not be listed. The score is
+/// not recorded in the node.
 pub(super) fn measure(
     session: &Session,
     set: &QuestionSet,
@@ -141,7 +142,8 @@ pub(super) fn measure(
     let examiner = Examiner::new(&pool, set, &request, &parallel)?;
 
     let target = Target::of_model(session, &pool, model, host)?;
-    // Without the server's row, saved replies could be those of another file with this name.
+    // An unlisted server's file is unknown, so saved replies could be from another file with the
+    // same name. Do not resume from them.
     let start = match target.server {
         Some(_) => Start::Resume,
         None => Start::Afresh,
@@ -187,7 +189,7 @@ impl CheckArgs {
             let lines: String = all.iter().map(|it| it.lines.as_str()).collect();
             files::replace(path, &lines)?;
         }
-        if let Some(every) = self.every.filter(|_| has_score) {
+        if has_score && let Some(every) = self.every {
             set.folder.save_schedule(&self.schedule(every))?;
             out.note(format_args!(
                 "The node repeats this check every {every}. To end that, run \
@@ -196,7 +198,8 @@ impl CheckArgs {
             ));
         }
 
-        // Only now is the check finished. A server without a score keeps its replies for a repeat.
+        // Delete the journals only now that the results are saved. A server without a score keeps
+        // its journal, so that a repeated check can resume.
         let mut failures = report::problems(session, &all);
         for Checked { target, result, .. } in all {
             match result {
@@ -235,7 +238,8 @@ impl CheckArgs {
         Ok(())
     }
 
-    /// Returns `settings` with the options that were given. An empty one removes its setting.
+    /// Returns `settings` updated with the command-line options. An empty value, such as `--pattern
+    /// ""`, removes the setting.
     fn settings(&self, mut settings: Settings) -> Result<Settings> {
         if let Some(max_tokens) = self.request.max_tokens {
             settings.max_tokens = max_tokens;
@@ -259,7 +263,7 @@ impl CheckArgs {
     }
 
     fn schedule(&self, every: Span) -> Schedule {
-        // The replies of an interrupted run would be a whole interval old.
+        // A scheduled check never resumes, because the saved replies would be a whole interval old.
         let mut options = vec!["--restart".to_owned()];
         options.extend(self.model.iter().map(|model| format!("--model={model}")));
         options.extend(self.request.to_options());
@@ -272,7 +276,8 @@ impl CheckArgs {
 }
 
 impl Check<'_> {
-    /// Shares the set if the user asks for that, and says if it replaces earlier scores.
+    /// Shares the set if `is_shared`, and warns if the new scores will replace the set's earlier
+    /// ones.
     fn prepare(&self, is_shared: bool) -> Result<()> {
         let client = &self.examiner.pool.client;
         let set = self.examiner.set.name();
@@ -294,10 +299,12 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Checks the servers of one model. If that puts one under suspicion, checks them once more.
+    /// Checks the servers of one model. If one is suspected of a worse score, checks them again to
+    /// confirm it.
     fn run_model(&mut self, servers: Vec<Target>, start: Start) -> Result<Vec<Checked>> {
         let first = self.run_round(servers, start);
-        // A server without answers may be restarting, so its second check is the next regular one.
+        // Do not recheck at once a server that gave no answers. It may be restarting, so the next
+        // regular check confirms that fault.
         let suspected = Verdict::Suspected(Fault::WorseScore);
         let Some(suspect) = first.iter().find(|it| it.verdict == suspected) else {
             return Ok(first);
@@ -351,7 +358,7 @@ impl Check<'_> {
         lines: &mut String,
     ) -> Result<(ScoreRow, Measurement)> {
         let measurement = self.examiner.measure(target, start, lines)?;
-        // Only a set that has given a score replaces the saved one.
+        // Replace the saved set only after the new one has produced a score.
         self.examiner.set.save()?;
 
         let request = ScoreRequest {
@@ -363,7 +370,8 @@ impl Check<'_> {
         Ok((row, measurement))
     }
 
-    /// Fills in the node's verdicts. It gives none unless the set is shared.
+    /// Asks the node to review the servers, and stores its verdicts in `round`. The node gives no
+    /// verdicts unless the set is shared.
     fn review(&self, round: &mut [Checked]) -> Result<()> {
         let Some(first) = round.first().filter(|it| it.target.host.is_some()) else {
             return Ok(());
@@ -376,7 +384,8 @@ impl Check<'_> {
         };
         for Checked { target, result, .. } in &*round {
             match result {
-                // Old replies must not decide on a server that may have changed since.
+                // Leave out a resumed score, because the server may have changed since its earlier
+                // replies.
                 Ok((_, measurement)) if measurement.resumed > 0 => {}
                 Ok(_) => request.scored.extend(target.host),
                 Err(error) if error.is::<Unanswered>() => request.unanswered.extend(target.host),

@@ -22,7 +22,7 @@ use crate::render::Output;
 use crate::session::Session;
 use crate::units::{carbon, price};
 
-/// The report warns if more than this share of a server's replies marks no answer.
+/// The report warns if more than this share of a server's replies has no marked final answer.
 const UNMARKED_PERCENT_MAX: usize = 10;
 const HEADINGS: [&str; 8] = [
     "model",
@@ -35,7 +35,8 @@ const HEADINGS: [&str; 8] = [
     "CO2e",
 ];
 
-/// Returns the scores, what follows from them, and what they rest on.
+/// Returns the report: the table of scores, comparisons, the resulting council, and notes on the
+/// grading.
 pub(super) fn scores(pool: &Pool, set: &QuestionSet, all: &[Checked]) -> Result<Output> {
     let mut rows: Vec<&ScoreRow> = Vec::new();
     let mut labelled: Vec<(&str, &Score)> = Vec::new();
@@ -80,7 +81,8 @@ pub(super) fn scores(pool: &Pool, set: &QuestionSet, all: &[Checked]) -> Result<
     Ok(out)
 }
 
-/// Says which of a server's marks are less certain, or are wrong without a comparison.
+/// Returns notes on a server's marks, such as how many are uncertain, and how many replies count as
+/// wrong because they were refused or cut off.
 pub(super) fn remarks(target: &Target, measurement: &Measurement) -> Vec<String> {
     let label = &target.label;
     let marks = &measurement.marks;
@@ -200,8 +202,8 @@ fn cells(label: &str, score: &Score) -> Vec<String> {
     ]
 }
 
-/// Compares each score with that of the best server. The intervals may overlap although one is
-/// clearly better, because both had the same questions.
+/// Compares each score with the best server's. The test is paired, because both answered the same
+/// questions. So a difference can be significant even if the confidence intervals overlap.
 fn comparisons(scores: &[(&str, &Score)]) -> Vec<String> {
     let best = scores
         .iter()

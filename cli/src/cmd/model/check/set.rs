@@ -32,12 +32,13 @@ use crate::files::cache_folder;
 use crate::output::note;
 use crate::session::Session;
 
-/// Without a limit, a model that repeats itself would fill its whole context for each question.
+/// Default token limit for each reply. Without a limit, a model that repeats itself would fill its
+/// whole context for each question.
 pub(super) const MAX_TOKENS_DEFAULT: u32 = 4_096;
 const QUESTIONS_FILE: &str = "questions.jsonl";
 const SETTINGS_FILE: &str = "settings.json";
 
-/// The place of a set, which may not be saved yet.
+/// The folder of a question set. The set may not be saved there yet.
 pub(super) struct Folder {
     pub(super) name: AgentName,
     path: PathBuf,
@@ -56,14 +57,14 @@ pub(super) struct Settings {
     pub(super) grader: Option<Grader>,
 }
 
-/// What marks the replies in place of the built-in rules.
+/// A model or a command that grades the replies instead of the built-in rules.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Grader {
     Model(String),
     Command {
         command: String,
-        /// Where it was given, and so where it runs.
+        /// The command's working directory: the one in which the user gave the command.
         directory: PathBuf,
     },
 }
@@ -73,9 +74,10 @@ pub(in crate::cmd::model) struct QuestionSet {
     pub(super) folder: Folder,
     pub(super) settings: Settings,
     pub(super) exercises: Vec<Exercise>,
-    /// Changes with everything that makes scores incomparable.
+    /// Hash of the questions, the answers and the settings. Scores are comparable only if it is
+    /// equal.
     pub(super) digest: Hash,
-    /// The file with the questions.
+    /// The contents of the questions file.
     bytes: Vec<u8>,
 }
 
@@ -102,7 +104,8 @@ impl Default for Settings {
 }
 
 impl Folder {
-    /// Takes a file of questions, or else the name of a set. `name` replaces a file's own.
+    /// Finds the folder for `source`, which is a file of questions or the name of a saved set.
+    /// `name` overrides the name that is derived from the file.
     pub(super) fn find(session: &Session, source: &Path, name: Option<AgentName>) -> Result<Self> {
         let is_file = source == Path::new("-") || (source.exists() && !source.is_dir());
         let name: AgentName = match name {
@@ -142,7 +145,8 @@ impl Folder {
         Ok(())
     }
 
-    /// Waits until no other check uses the set. Dropping the result lets the next one start.
+    /// Locks the set, waiting for any other check that uses it. Dropping the file releases the
+    /// lock.
     pub(super) fn lock(&self) -> Result<File> {
         let path = self.path.join("lock");
         let locking = || format!("cannot lock {}", path.display());
@@ -184,8 +188,8 @@ impl Folder {
 }
 
 impl QuestionSet {
-    /// Reads a set, and saves nothing yet. `change` makes its settings from the saved ones.
-    /// Also returns the folder's lock.
+    /// Reads a set without saving anything. `change` gets the saved settings and returns the ones
+    /// to use. Also returns the folder's lock.
     pub(super) fn open(
         folder: Folder,
         change: impl FnOnce(Settings) -> Result<Settings>,
@@ -236,7 +240,8 @@ fn unknown_set(text: &str) -> UsageError {
     ))
 }
 
-/// Parses a file. A score on a part of it would be a wrong result, so every line must be valid.
+/// Parses a questions file. Every line must be valid, because a score on only some of the questions
+/// would be misleading.
 fn exercises_of(bytes: &[u8], path: &Path, settings: &Settings) -> Result<Vec<Exercise>> {
     let marker = settings.pattern.as_deref().map(Regex::new).transpose();
     let marker = marker.map_err(|error| UsageError(format!("--pattern is invalid: {error}")))?;

@@ -18,12 +18,13 @@ pub(super) struct Target {
     /// The `model` of the requests and of the score.
     pub(super) model: String,
     pub(super) host: Option<NodeId>,
-    /// What its host says about it, if it is listed.
+    /// The server's row in the model list, if it is listed.
     pub(super) server: Option<ModelRow>,
 }
 
 impl Target {
-    /// Returns a model's server on `host`. Without a host, it is one that calls would use.
+    /// Returns a model's server on `host`. Without a host, it picks a trusted server, preferring
+    /// one that is healthy and has no better twin, as calls do.
     pub(super) fn of_model(
         session: &Session,
         pool: &Pool,
@@ -68,7 +69,8 @@ impl Target {
         }
     }
 
-    /// Returns the start of the names of its files.
+    /// Returns the stem for the names of the target's journal and reply files, such as
+    /// `qwen3@node4`.
     pub(super) fn file_stem(&self) -> Result<String> {
         let name = agent_name_of(&self.model)?;
         Ok(match self.host {
@@ -154,7 +156,8 @@ fn targets_of(session: &Session, pool: &Pool, name: &str) -> Vec<Target> {
     targets
 }
 
-/// Returns whether `name` is that of the server's model or agent, with its owner if it has any.
+/// Returns whether `name` matches the server's model ID or agent name. It may end in `@*`,
+/// `@ACCOUNT` or `@MEMBER`.
 fn is_named(session: &Session, server: &ModelRow, name: &str) -> bool {
     let owners = [
         String::new(),

@@ -1,6 +1,6 @@
-//! The grants of a backup: members, tokens, approvals, and what the node shares with others. It
-//! cannot know which of them were revoked later, so a restore revokes all that the owner does not
-//! keep.
+//! Reviews the grants in a backup: members, tokens, approvals, and what the node shares with
+//! others. Any of them may have been revoked after the backup was made, so a restore revokes all
+//! that the owner does not explicitly keep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
@@ -45,9 +45,11 @@ const TASKS_DIR: &str = "tasks";
 const ALL: &str = "all";
 const NONE: &str = "none";
 
+/// The holder or the object of a grant.
 enum Subject {
     Member(MemberName, PublicKey),
-    /// Only a vote takes an operator's role, so one that is not kept also loses its membership.
+    /// An operator that is not kept also loses its membership, because only a vote can take away
+    /// just the role.
     Operator(MemberName, PublicKey),
     /// The members that joined after the backup, whose names the node learns from other nodes.
     LaterMembers,
@@ -130,7 +132,7 @@ impl Grant {
         format!("Keep {}? Say no only if {condition}.", self.label())
     }
 
-    /// Says whether it was kept, or else how to get it back.
+    /// Returns a sentence that says whether the grant was kept, and how to restore a revoked one.
     pub(super) fn outcome(&self) -> String {
         let label = self.label();
         if self.is_kept {
@@ -221,7 +223,8 @@ pub(super) fn review(
     Ok(grants)
 }
 
-/// Marks the grants that `keep` names. Fails if it names an unknown one, or leaves the choice open.
+/// Marks the grants that `keep` names as kept. Fails if `keep` names an unknown grant, or is empty
+/// although there are grants.
 fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
     let labels: Vec<String> = grants.iter().map(Grant::label).collect();
     let listed = if labels.is_empty() {
@@ -260,7 +263,7 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Returns all grants. For a private mesh, it also returns the list that keeps all members.
+/// Returns all grants. For a private mesh, also returns a [`KeptMembers`] with every member.
 fn list(dir: &Path, is_alone: bool, now: TimeMs) -> Result<(Vec<Grant>, Option<KeptMembers>)> {
     let config = Layers::new().file(&dir.join(CONFIG_FILE))?.finish()?;
     let mut grants = Vec::new();
@@ -394,7 +397,8 @@ fn list_tokens_and_approvals(
     let folder = dir.join(ATTACHED_DIR);
     let mut grants = Vec::new();
     for (id, TokenRequest { name, jobs, .. }) in mesh30k_home::tokens::stored_grants(&folder)? {
-        // An agent's spending limit has no secret.
+        // Skip the entry that only holds an agent's spending limit. It has no secret that could be
+        // used.
         if id != Tokens::of_agent(name) {
             let rights = if jobs.is_some() {
                 "can run jobs"
@@ -430,7 +434,7 @@ fn list_tokens_and_approvals(
     Ok(grants)
 }
 
-/// Takes the members that are not kept off the list `all`, and saves it if there are any.
+/// Removes the members that are not kept from `all`, and saves the result if it has changed.
 fn refuse_other_members(dir: &Path, all: KeptMembers, grants: &[Grant], now: TimeMs) -> Result<()> {
     let mut kept = all.clone();
     for grant in grants.iter().filter(|grant| !grant.is_kept) {

@@ -41,7 +41,8 @@ pub(crate) fn restore(
     let mut reader =
         SealedReader::open(file, || session.backup_passphrase()).with_context(failed)?;
 
-    // A passphrase also authenticates a backup, so a file without one must not pass for it.
+    // A passphrase also authenticates a backup. If the user gave one, refuse an unencrypted file,
+    // which could be forged.
     ensure!(
         reader.has_passphrase() || !session.has_passphrase_file(),
         UsageError(format!(
@@ -52,7 +53,7 @@ pub(crate) fn restore(
 
     let manifest = archive::read_manifest(&mut reader, backup).with_context(failed)?;
     if let Some(pid) = running_original(&manifest)? {
-        // Nobody should stop a node for a backup that is damaged.
+        // Verify the whole backup first, so that the user does not stop the node for a damaged one.
         while reader.next_record().with_context(failed)?.is_some() {}
         bail!(RefusedError(format!(
             "this node is still running as pid {pid} and must never run twice; stop it first"

@@ -72,8 +72,8 @@ fn systemctl_of_enabled(dir: &Path) -> Option<&'static str> {
     managers
         .into_iter()
         .find_map(|(scope, manager_uid, systemctl)| {
-            // Many machines lack one of the two managers. `install` reports it if the one that it
-            // needs is missing.
+            // Ignore errors, because many machines lack the user or the system manager. `install`
+            // reports a missing manager if it needs that one.
             let shown = run(
                 "systemctl",
                 &[
@@ -108,8 +108,9 @@ fn uid_of(user: &str) -> Option<u32> {
         .or_else(|| run("id", &["-u", "--", user]).ok()?.trim().parse().ok())
 }
 
-/// Returns false if a unit's command names another directory than `dir`. `systemctl show` does not
-/// quote arguments.
+/// Returns whether a unit's `ExecStart` can start the node in `dir`, that is, unless its `--dir`
+/// names another directory. `systemctl show` does not quote arguments, so every space is tried as
+/// the end of the path.
 fn can_select(exec_start: &str, dir: &Path) -> bool {
     let Some((_, rest)) = exec_start.split_once(" --dir") else {
         return true;

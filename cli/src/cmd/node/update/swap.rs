@@ -73,7 +73,7 @@ impl<'a> Swap<'a> {
     /// Smoke-tests the new binary on this machine. Once installed, a broken binary could not update
     /// itself.
     fn smoke_test(&self, version: &Version) -> Result<()> {
-        let said = match Command::new(&self.staged).arg("--version").output() {
+        let reason = match Command::new(&self.staged).arg("--version").output() {
             Ok(ran)
                 if ran.status.success()
                     && ran.stdout == format!("mesh30k {version}\n").as_bytes() =>
@@ -91,7 +91,7 @@ impl<'a> Swap<'a> {
         };
 
         bail!(
-            "the new binary does not run here as {version} ({said}), so the old one was kept; \
+            "the new binary does not run here as {version} ({reason}), so the old one was kept; \
              contact the publisher"
         )
     }

@@ -52,7 +52,7 @@ pub(super) struct App {
 
 impl App {
     /// Handles one input. Returns `Break` to quit.
-    pub(super) fn take(&mut self, input: Input, now_ms: u64) -> ControlFlow<()> {
+    pub(super) fn handle(&mut self, input: Input, now_ms: u64) -> ControlFlow<()> {
         match input {
             Input::State(state) => {
                 if self.lost.take().is_some() {
@@ -112,7 +112,7 @@ impl App {
         let is_stale = self.lost.is_some() || age_ms > STALE_MS;
         let mut lines = match &self.state {
             Some(state) if !is_stale => bar(state, self.pool.as_ref(), age_ms).fold(columns),
-            _ => self.absence(age_ms, columns),
+            _ => self.connection_notice(age_ms, columns),
         };
 
         self.page = rows.saturating_sub(lines.len() + 1);
@@ -158,7 +158,7 @@ impl App {
             .collect()
     }
 
-    fn absence(&self, age_ms: u64, columns: usize) -> Vec<Line> {
+    fn connection_notice(&self, age_ms: u64, columns: usize) -> Vec<Line> {
         let (verdict, reason) = match &self.lost {
             Some(ClientError::Refused(problem)) if problem.kind == STARTING => {
                 (Tone::Neutral.of("Starting"), problem.detail.clone())

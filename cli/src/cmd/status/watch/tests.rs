@@ -68,7 +68,7 @@ fn key(code: KeyCode) -> Input {
 /// Applies the inputs and renders an 80 by 24 screen.
 fn after(app: &mut App, inputs: impl IntoIterator<Item = Input>, now_ms: u64) -> String {
     for input in inputs {
-        assert!(app.take(input, now_ms).is_continue());
+        assert!(app.handle(input, now_ms).is_continue());
     }
     app.screen(80, 24, now_ms)
         .iter()
@@ -95,7 +95,7 @@ fn single_offline_agent_is_visible_among_30_000() {
     assert!(after(app, [key(KeyCode::Char('3')), key(KeyCode::End)], 0).contains("■x\n"));
     assert!(after(app, [key(KeyCode::Up)], 0).ends_with("↓ 1 more\n"));
     assert!(
-        app.take(
+        app.handle(
             Input::Key(KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL)),
             0
         )

@@ -36,7 +36,7 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
     } = canvas;
 
     let alerts = &summary.state.status.alerts;
-    let mut wrong: Vec<Line> = alerts
+    let mut alert_lines: Vec<Line> = alerts
         .iter()
         .take(ALERTS_SHOWN)
         .flat_map(|one| screen::alert_lines(one, *columns))
@@ -48,7 +48,7 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
         } else {
             String::new()
         };
-        wrong.push(
+        alert_lines.push(
             label(Tone::Dim, "").and(Tone::Dim, format!("{more}Press 2 for suggested fixes.")),
         );
     }
@@ -72,19 +72,19 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
     }
 
     if let Some(pool) = summary.private_pool(*columns) {
-        return [wrong, pool, facts].join(&Line::default());
+        return [alert_lines, pool, facts].join(&Line::default());
     }
 
     // Reserve six rows for three blank lines, two headings and an axis. The two charts share the
     // remaining rows.
-    let room = rows.saturating_sub(wrong.len() + facts.len() + 6);
+    let room = rows.saturating_sub(alert_lines.len() + facts.len() + 6);
     let event = last_event(canvas, (room / 2).clamp(2, 8));
     let sectors = (room + 2).saturating_sub(event.len()).max(3);
     let mesh = match map {
         Some(map) => map.sectors(*columns, sectors),
         None => summary.of(&[Topic::Mesh], *columns),
     };
-    [wrong, mesh, event, facts].join(&Line::default())
+    [alert_lines, mesh, event, facts].join(&Line::default())
 }
 
 fn status(
@@ -121,12 +121,13 @@ fn events(canvas: &Canvas<'_>) -> Vec<Line> {
         rows,
         ..
     } = canvas;
-    let list = summary.events.iter().flat_map(|event| {
-        let told = label(Tone::Dim, "").paragraph(Tone::Plain, &summary.event(event), *columns);
-        told.into_iter()
-            .chain([label(Tone::Dim, "")
+    let list =
+        summary.events.iter().flat_map(|event| {
+            let description =
+                label(Tone::Dim, "").paragraph(Tone::Plain, &summary.event(event), *columns);
+            description.into_iter().chain([label(Tone::Dim, "")
                 .and(Tone::Dim, format!("$ mesh30k doctor late {}", event.event))])
-    });
+        });
     [Vec::new(), last_event(canvas, rows / 3), list.collect()].join(&Line::default())
 }
 

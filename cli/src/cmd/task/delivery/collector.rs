@@ -43,8 +43,9 @@ use crate::session::Session;
 const INBOXES_DIR: &str = "collectors.d";
 const LOCK_FILE: &str = "lock";
 const MACHINE_FILE: &str = "machine.json";
-/// The suffixes of a task's file: handed over, known to a collector, and ended with a warning
-/// (which is its content).
+/// The suffix of a task's file shows its state: `POSTED` after the handover, `TAKEN` once a
+/// collector has picked it up, and `FAILED` if saving ended with a warning. The warning is then the
+/// file's content.
 const POSTED: &str = "";
 const TAKEN: &str = ".taken";
 const FAILED: &str = ".failed";
@@ -82,7 +83,7 @@ pub(crate) const fn records_directory(task: &TaskStatus) -> bool {
     task.output_dir.is_some() || task.work_dir.is_some()
 }
 
-/// Passes a task to the collector, and starts that if it is not running.
+/// Passes a task to the collector, and starts the collector if it is not running.
 pub(crate) fn hand_over(client: &ApiClient, task: &TaskStatus) -> Result<()> {
     // Machines may share a home directory, and each has its own loopback addresses and paths.
     let member = client.via().map(|via| via.member);
@@ -95,7 +96,8 @@ pub(crate) fn hand_over(client: &ApiClient, task: &TaskStatus) -> Result<()> {
     Ok(inbox.start_collector(client)?)
 }
 
-/// Reports the errors of earlier collectors, and starts those again that have left tasks behind.
+/// Reports the errors of earlier collectors, and restarts each collector whose inbox still has
+/// tasks.
 pub(crate) fn revive(session: &Session) {
     // A user without this directory has never handed over a task.
     let Ok(home) = data_home() else { return };
@@ -134,7 +136,8 @@ fn revive_inbox(session: &Session, dir: &Path) -> Result<()> {
     };
     let client = via::client_of(client, ids.first())?;
 
-    // Only the submitter sees a task's output directory.
+    // Check that the inbox belongs to this node and token: only the submitter sees a task's output
+    // directory.
     if ids
         .iter()
         .take(PROBES_MAX)
@@ -152,7 +155,7 @@ pub(crate) fn run(session: &Session, dir: PathBuf) -> Result<()> {
         lock: File::from(io::stdin().as_fd().try_clone_to_owned()?),
     };
 
-    // One node keeps all tasks of an inbox.
+    // All tasks of an inbox are on the same node, so any of them identifies it.
     let waiting = &inbox.list(POSTED)? | &inbox.list(TAKEN)?;
     let client = via::client_of(session.home_client()?, waiting.first())?;
     let mut collector = Collector {
@@ -177,8 +180,8 @@ impl Inbox {
     /// Adds a task to the inbox `dir`, which is created if necessary.
     fn post(dir: &Path, id: Hash) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        // All writers of an inbox write the same bytes, so without truncation a reader never sees a
-        // part of them.
+        // Do not truncate the file. All writers of an inbox write the same bytes, so a concurrent
+        // reader still sees the whole content.
         let mut machine = File::options()
             .write(true)
             .create(true)
@@ -201,7 +204,7 @@ impl Inbox {
         self.dir.join(format!("{id}{suffix}"))
     }
 
-    /// Does nothing if a collector is running.
+    /// Starts a collector for this inbox, unless one is already running.
     fn start_collector(self, client: &ApiClient) -> io::Result<()> {
         if self.try_lock()? {
             let mut collect = Command::new(std::env::current_exe()?);
@@ -239,8 +242,8 @@ impl Inbox {
         }
     }
 
-    /// Gives up the lock. Returns `false`, and holds it again, if a task would be left without a
-    /// collector.
+    /// Releases the lock, and returns `true` if the collector may exit. If a task was posted in the
+    /// meantime and no other collector has the lock, takes the lock again and returns `false`.
     fn try_leave(&self) -> io::Result<bool> {
         self.lock.unlock()?;
         Ok(self.list(POSTED)?.is_empty() || !self.try_lock()?)
@@ -272,7 +275,7 @@ impl Inbox {
 }
 
 impl Collector<'_> {
-    /// Adds tasks. One that is already here was retried, so its delivery starts again.
+    /// Adds tasks. A task that is already known was retried, so its delivery starts again.
     fn add(&mut self, ids: BTreeSet<Hash>) {
         self.partial.retain(|id, _| !ids.contains(id));
         self.pending.retain(|id| !ids.contains(id));

@@ -7,8 +7,8 @@
 //! | [`Outputs::Changes`] | the contents of `out/`, and of the job's own `DIR` |
 //! | [`Outputs::Project`] | everything, and the job's own `DIR/x` as `x` |
 //!
-//! A file that would enter a project first goes to the task's own directory. It moves on once the
-//! user has agreed.
+//! A file that would be written into a project is first staged in the task's own directory. It
+//! moves into the project once the user has agreed.
 
 #[cfg(test)]
 mod tests;
@@ -31,8 +31,8 @@ use super::output_dir::{Consent, Names, Origin, OutputDir, Producer, Remedy, res
 use crate::confirm::is_confirmed;
 use crate::output::note;
 
-/// Holds the own directory of each task. It is beside the data directory, because that has keys,
-/// and no job may get a file from there.
+/// Parent of the tasks' own directories. It is beside the data directory and not inside it, because
+/// the data directory holds keys and no job may be sent a file from there.
 const RESULTS_DIR: &str = "mesh30k-results";
 
 /// The directories that receive the files of one task.
@@ -46,7 +46,7 @@ pub(super) struct Destination {
     out: Option<Out>,
     /// The directories that exist so far.
     dirs: BTreeMap<Place, OutputDir>,
-    /// The links and empty directories that have no place.
+    /// The links and empty directories that could not be created.
     uncreated: PathSample,
     /// The files that were saved elsewhere than the job wrote them, so that the project does not
     /// have them.
@@ -56,15 +56,17 @@ pub(super) struct Destination {
 /// The directory of `--out`.
 struct Out {
     path: PathBuf,
-    /// The job's directory whose contents it receives, with a final slash. Empty for the top
-    /// directory.
+    /// The directory in the job whose contents go to `--out`, with a trailing slash, such as
+    /// `out/`. Empty for the job's top directory.
     prefix: String,
-    /// Another such directory. It contributes the names that the first one lacks.
+    /// A second directory whose contents go to `--out`, but only under names that `prefix` does not
+    /// use.
     second_prefix: Option<String>,
     projects: ProjectCheck,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// One of the directories that can receive a file.
 enum Place {
     Out,
     /// The part of the task's own directory in which files wait for consent.
@@ -73,8 +75,8 @@ enum Place {
 }
 
 impl Destination {
-    /// Returns `None` if the task has neither `out` nor a `work_dir`, in which it was submitted, or
-    /// if there is no place for its files.
+    /// Returns `None` if the task has neither `out` nor `work_dir`, the directory in which it was
+    /// submitted. Also returns `None` if there is neither a `results_dir` nor an `out`.
     pub(crate) fn open(
         task: Producer,
         outputs: Outputs,
@@ -84,7 +86,10 @@ impl Destination {
         consent: Consent,
     ) -> Result<Option<Self>> {
         let results_dir = results_dir.or_else(|| Some(out?.join(RESULTS_DIR)));
-        let Some(results_dir) = results_dir.filter(|_| work_dir.or(out).is_some()) else {
+        if work_dir.is_none() && out.is_none() {
+            return Ok(None);
+        }
+        let Some(results_dir) = results_dir else {
             return Ok(None);
         };
 
@@ -172,8 +177,8 @@ impl Destination {
         Ok(())
     }
 
-    /// Returns the directory for a path of the job, and its path there. `taken` has the names below
-    /// the prefix.
+    /// Returns the directory that receives the job's file `path`, and the file's path in that
+    /// directory. `taken` has the top-level names below [`Out::prefix`].
     fn route<'a>(
         &mut self,
         origin: &Origin,
@@ -357,7 +362,10 @@ impl Destination {
             .dirs
             .iter()
             .all(|(place, dir)| *place == Place::Own || dir.is_unused());
-        if let Some(out) = self.out.as_ref().filter(|_| has_succeeded && is_out_unused) {
+        if has_succeeded
+            && is_out_unused
+            && let Some(out) = &self.out
+        {
             let cause = match self.outputs {
                 Outputs::Project => "the job has created or changed none",
                 Outputs::Changes => "without --project, it receives only the files in out/",
@@ -377,7 +385,8 @@ impl Out {
         OutputDir::prepare(path)?;
         let canonical = fs::canonicalize(path)?;
 
-        // The job knows a link to another disk by the name of the link.
+        // If `--out` is a symbolic link, the job knows it by the link's name. So try that name
+        // before the resolved one.
         let names = [
             std::path::absolute(path)?.components().collect(),
             canonical.clone(),

@@ -10,9 +10,9 @@ const PENDING_BYTES_MAX: usize = 64 << 10;
 
 /// The state of one merged stream.
 pub(super) struct LabelledLines {
-    /// Each part's bytes since its last newline, unless they are printed.
+    /// Each part's unprinted bytes since its last newline.
     pending: BTreeMap<u32, Vec<u8>>,
-    /// The part whose line is printed only in part.
+    /// The part whose unfinished line is the last thing that was printed.
     open: Option<u32>,
     is_terminal: bool,
 }
@@ -45,7 +45,8 @@ impl LabelledLines {
             }
             for segment in pending.split_inclusive(|byte| *byte == b'\r') {
                 printed.extend_from_slice(segment);
-                // Otherwise a member could overwrite its label with another member's.
+                // Repeat the label after a carriage return. Otherwise a member could overwrite its
+                // label with another member's.
                 if self.is_terminal && segment.ends_with(b"\r") {
                     printed.extend_from_slice(label.as_bytes());
                 }

@@ -1,7 +1,7 @@
 //! Live output of a running part.
 //!
-//! Live output is provisional, because the part may start again on another host. A hash of the
-//! printed bytes shows at the end whether the result continues them.
+//! Live output is provisional, because the part may start again on another host. At the end, a hash
+//! of the printed bytes shows whether they are a prefix of the final output.
 
 use std::io;
 
@@ -166,7 +166,8 @@ impl LiveStream {
         Ok(())
     }
 
-    /// Records the current attempt. Returns whether the printed bytes came from another one.
+    /// Records the attempt from which the log now comes. Returns `true` if the printed bytes came
+    /// from another attempt. A piped stream is then paused, and any other restarts.
     fn move_to(&mut self, source: LogSource) -> bool {
         let has_moved = self.source.replace(source) != Some(source) && self.printed_bytes() > 0;
         if has_moved && self.is_piped {

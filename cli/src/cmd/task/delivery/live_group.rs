@@ -14,10 +14,10 @@ use mesh30k_types::output::LogStream;
 use super::live::LivePart;
 use crate::cmd::task::reconnect::retrying;
 
-/// A part is first asked after this time. Most commands have ended by then, and the requests would
-/// only delay them.
+/// Delay before the first poll of a part's log. Most commands have ended by then, and polling would
+/// only slow them down.
 const FIRST_TURN_MS: u64 = 500;
-/// A part whose log was unavailable is left alone for this long, because each request waits for a
+/// Backoff after a part's log was unavailable. It is long because each failed request waits for a
 /// timeout.
 const UNAVAILABLE_PAUSE_MS: u64 = 20_000;
 /// A round stops after this time, so that the parts that have ended are delivered.
@@ -48,7 +48,8 @@ impl LiveGroup {
         is_stdout_piped: bool,
         mut print: impl FnMut(&PartRow, LogStream, &[u8]) -> Result<()>,
     ) -> Result<()> {
-        // Requests would compete with the programs that start at T.
+        // Do not poll before a gang has started, because requests would compete with the programs
+        // that must start at T.
         if self.is_gang && task.group.is_some_and(|group| group.started == 0) {
             return Ok(());
         }

@@ -14,7 +14,8 @@ struct Sample {
 }
 
 impl Sample {
-    /// Corrects only the difference that the delay of the request cannot explain.
+    /// Converts a time from the node's clock to the system clock. Corrects only the part of the
+    /// offset that the request's round trip cannot explain.
     fn to_local(&self, time: TimeMs) -> TimeMs {
         let ahead_ms = self.sent.since_ms(self.node);
         let behind_ms = self.node.since_ms(self.received);

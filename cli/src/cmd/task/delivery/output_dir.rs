@@ -41,8 +41,8 @@ use mesh30k_types::result_names::{original_path, path_outside_projects, safe_pat
 pub(in crate::cmd::task) use self::links::resolve_link;
 use super::provenance::{ExistingFile, write_result};
 
-/// [`OutputDir::save`] checks hidden names. Syncing each file would be slow, so [`OutputDir::sync`]
-/// syncs batches.
+/// Hidden names are allowed here, because [`OutputDir::save`] checks them itself. Writes are not
+/// synced one by one, which would be slow; [`OutputDir::sync`] syncs them in batches.
 const RULES: Rules = Rules {
     allows_hidden: true,
     is_durable: false,
@@ -50,7 +50,7 @@ const RULES: Rules = Rules {
 /// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes
 /// them for results.
 const FAILED_DIR: &str = ".failed";
-/// The same for the incomplete files of stopped parts.
+/// Holds the incomplete files of stopped parts. It is hidden for the same reason as [`FAILED_DIR`].
 const STOPPED_DIR: &str = ".stopped";
 /// Holds the files that results have replaced, by the part that wrote them.
 const REPLACED_DIR: &str = ".replaced";
@@ -73,7 +73,7 @@ pub(crate) struct Consent {
 pub(crate) struct Producer {
     /// Its short id.
     pub(crate) id: String,
-    /// On the system clock.
+    /// The task's creation time, on the system clock.
     pub(crate) created: TimeMs,
     pub(crate) remedy: Remedy,
 }
@@ -89,10 +89,10 @@ pub(crate) enum Remedy {
     Add(&'static str),
 }
 
-/// Which of the hosts' names a directory accepts. The other files are renamed.
+/// Which file names from the hosts a directory accepts unchanged. Other files are renamed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Names {
-    /// Those of data; see [`safe_path`].
+    /// Only the names of data files; see [`safe_path`].
     Data,
     /// See [`path_outside_projects`].
     OutsideProjects,
@@ -104,7 +104,7 @@ pub(crate) enum Names {
 enum Notice {
     /// The user's file stays, because it is newer than the task.
     Edited,
-    /// Another file has the name that a renamed result should have had.
+    /// A result was renamed, and a different, older file still has its original name.
     Stale,
     Replaced,
     Renamed,
@@ -114,7 +114,7 @@ enum Notice {
 
 /// Whether a result may take a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Room {
+enum TargetState {
     Free,
     /// The user's file has the same content.
     Identical,
@@ -130,7 +130,8 @@ enum Saved {
     Directory,
 }
 
-/// The two paths that a part's file can get.
+/// The two paths that a part's file can get: `shared` normally, and `own`, in the part's own
+/// directory, after a collision or a failure.
 struct Places {
     shared: String,
     own: String,
@@ -153,8 +154,8 @@ pub(crate) struct OutputDir {
     unsaved_parts: BTreeSet<u32>,
     /// The paths that were saved or moved since the last sync.
     unsynced: BTreeSet<String>,
-    /// Each path that a successful part wrote. While the file is there, the value is its place in
-    /// case of a collision.
+    /// Each shared path that a successful part wrote. The value is the path to which the file moves
+    /// after a collision, or `None` if it has moved or must not move.
     claims: BTreeMap<String, Option<String>>,
     /// The paths of the files that are in a part's own directory.
     separated: BTreeSet<String>,
@@ -163,7 +164,7 @@ pub(crate) struct OutputDir {
     /// True if the directory may hold files of this task that `claims` lacks, because their
     /// archives were evicted.
     has_unknown_files: bool,
-    /// The existing own directories of those parts, by shared directory.
+    /// The existing own directories of the parts with evicted archives, by shared directory.
     evicted_dirs: BTreeMap<String, Vec<String>>,
 }
 
@@ -349,7 +350,7 @@ impl OutputDir {
             format!("{}-{part}", self.task_id)
         };
 
-        let mut room = Room::Free;
+        let mut room = TargetState::Free;
         let mut lock = None;
         let root = self.root.directory(Path::new(""))?;
         let written = root.replace_if(target.as_ref(), |file| {
@@ -361,10 +362,10 @@ impl OutputDir {
                 file.set_modified(modified)?;
             }
 
-            // This comes last, because the user may edit the old file during a long download.
+            // Check the existing file last, because the user may edit it during a long download.
             lock = self.lock();
             room = self.make_room(target, content, is_executable, Some(&writer))?;
-            Ok(room == Room::Free)
+            Ok(room == TargetState::Free)
         });
         drop(lock);
         written.with_context(|| {
@@ -375,7 +376,7 @@ impl OutputDir {
         })?;
 
         self.record(part, target, room);
-        if room != Room::Free {
+        if room != TargetState::Free {
             // A later collision must not move the user's file.
             self.claims
                 .entry(target.to_owned())
@@ -458,8 +459,8 @@ impl OutputDir {
         })
     }
 
-    /// Records a part whose archive is gone. What an earlier delivery has saved of it is the only
-    /// copy.
+    /// Records a part whose archive the node has evicted. Any files that an earlier delivery saved
+    /// for that part are the only copies.
     pub(super) fn note_evicted(&mut self, origin: Origin) {
         self.has_unknown_files = true;
         if self.root.directory(origin.own_dir.as_ref()).is_ok() {
@@ -526,7 +527,8 @@ impl OutputDir {
         })
     }
 
-    /// A directory's path ends with a slash. Its places do not.
+    /// Returns the two possible paths for a part's file. For a directory, `path` must end with a
+    /// slash; the returned paths never do.
     fn places(&self, origin: &Origin, path: &str) -> Places {
         let [shared, own] = [&origin.shared_dir, &origin.own_dir].map(|dir| {
             let path = format!("{dir}{path}");
@@ -597,7 +599,7 @@ impl OutputDir {
         self.saved.remove(from);
         let Some(saved) = ExistingFile::read(&self.root, from)? else {
             self.root.file(to.as_ref())?;
-            self.record(origin.part, to, Room::Identical);
+            self.record(origin.part, to, TargetState::Identical);
             return Ok(());
         };
 
@@ -610,10 +612,10 @@ impl OutputDir {
         self.record(origin.part, to, room);
 
         let moved = match room {
-            Room::Free => self.root.rename(from.as_ref(), to.as_ref()),
-            Room::Identical => self.root.remove(from.as_ref()),
-            Room::Edited if saved.writer.is_some() => self.root.remove(from.as_ref()),
-            Room::Edited => Ok(()),
+            TargetState::Free => self.root.rename(from.as_ref(), to.as_ref()),
+            TargetState::Identical => self.root.remove(from.as_ref()),
+            TargetState::Edited if saved.writer.is_some() => self.root.remove(from.as_ref()),
+            TargetState::Edited => Ok(()),
         };
 
         // A missing source is no error if another delivery has moved the file meanwhile.
@@ -629,31 +631,31 @@ impl OutputDir {
         Ok(metadata.len() > 0 && metadata.modified()? >= self.task_created)
     }
 
-    /// Excludes other deliveries to this directory until the result is dropped. Not every file
-    /// system can do that.
+    /// Locks this directory against other deliveries until the result is dropped. Returns `None` if
+    /// the file system cannot lock it.
     fn lock(&self) -> Option<File> {
         File::open(&self.path).ok().filter(|dir| dir.lock().is_ok())
     }
 
-    /// Decides whether the part `writer` may put `content` at `path`, and sets the file aside that
-    /// this would destroy.
+    /// Decides whether the part `writer` may put `content` at `path`. If that would overwrite a
+    /// different file, moves that file to [`REPLACED_DIR`] first.
     fn make_room(
         &mut self,
         path: &str,
         content: blake3::Hash,
         is_executable: bool,
         writer: Option<&str>,
-    ) -> io::Result<Room> {
+    ) -> io::Result<TargetState> {
         let Some(old) = ExistingFile::read(&self.root, path)? else {
-            return Ok(Room::Free);
+            return Ok(TargetState::Free);
         };
         Ok(match old.writer.as_deref() {
-            Some(earlier) if old.content == content || Some(earlier) == writer => Room::Free,
-            None if old.matches(content, is_executable) => Room::Identical,
-            None if old.modified >= self.task_created => Room::Edited,
+            Some(earlier) if old.content == content || Some(earlier) == writer => TargetState::Free,
+            None if old.matches(content, is_executable) => TargetState::Identical,
+            None if old.modified >= self.task_created => TargetState::Edited,
             earlier => {
                 self.set_aside(path, earlier)?;
-                Room::Free
+                TargetState::Free
             }
         })
     }
@@ -679,8 +681,8 @@ impl OutputDir {
         Ok(())
     }
 
-    fn record(&mut self, part: u32, path: &str, room: Room) {
-        if room == Room::Edited {
+    fn record(&mut self, part: u32, path: &str, room: TargetState) {
+        if room == TargetState::Edited {
             self.note(Notice::Edited, path);
             self.unsaved_parts.insert(part);
         } else {

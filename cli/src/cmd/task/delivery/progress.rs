@@ -43,7 +43,8 @@ pub(crate) fn bar_of(task: &TaskStatus) -> String {
     bar(task.progress.finished().into(), task.parts.into())
 }
 
-/// The estimate comes before the counts, because a narrow terminal cuts the end.
+/// Returns the progress line. The time estimate comes before the counts, because a narrow terminal
+/// cuts off the end.
 fn line(task: &TaskStatus) -> String {
     match (task.parts, task.progress.remaining_ms) {
         (1, _) => format!("task {} is {}", task.id.short(), task.state),

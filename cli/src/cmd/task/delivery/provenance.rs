@@ -1,7 +1,8 @@
-//! Tells unchanged results from the user's own files.
+//! Distinguishes unchanged results from the user's own files.
 //!
-//! A saved file has an extended attribute with a hash of its name and content, so an edit or a new
-//! name makes it the user's. The name of its task and part follows.
+//! Each saved file is marked with an extended attribute: a hash of its name and content, followed
+//! by the ids of its task and part. After an edit or a rename, the hash no longer matches, and the
+//! file counts as the user's.
 //!
 //! The mark appears atomically with the file, and a host cannot set it. Unlike a manifest, it needs
 //! neither a lock between concurrent deliveries nor a clean-up. Without extended attributes, every
@@ -17,8 +18,8 @@ use mesh30k_platform::files::confined::ConfinedDir;
 use rustix::fs::{XattrFlags, fgetxattr, fsetxattr, lgetxattr};
 
 const ATTRIBUTE: &str = "user.mesh30k.result";
-/// A larger file is synced before it gets its name. A power loss could leave a part of it, which
-/// looks like an edit.
+/// A larger file is synced before it is renamed into place. Otherwise a power loss could leave it
+/// truncated, which would look like an edit by the user.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 const MARK_BYTES_MAX: usize = 128;
 
@@ -45,13 +46,13 @@ impl ExistingFile {
         };
 
         let content = blake3::Hasher::new().update_reader(&file)?.finalize();
-        let mut found = [0_u8; MARK_BYTES_MAX];
-        let length = fgetxattr(&file, ATTRIBUTE, &mut found).unwrap_or(0);
+        let mut attribute = [0_u8; MARK_BYTES_MAX];
+        let length = fgetxattr(&file, ATTRIBUTE, &mut attribute).unwrap_or(0);
         let metadata = file.metadata()?;
 
         // A power loss can leave the name and the mark without the content. An empty file holds no
         // work of the user.
-        let writer = found[..length]
+        let writer = attribute[..length]
             .split_at_checked(blake3::OUT_LEN)
             .filter(|(hash, _)| metadata.len() == 0 || mark(path, &content) == **hash)
             .map(|(_, writer)| String::from_utf8_lossy(writer).into_owned());
@@ -65,8 +66,8 @@ impl ExistingFile {
         }))
     }
 
-    /// Returns whether this file can stand for a result. It may be executable in any case, because
-    /// some file systems show every file so.
+    /// Returns whether this file is equivalent to a result. An extra executable bit is ignored,
+    /// because some file systems set it on every file.
     pub(crate) fn matches(&self, content: blake3::Hash, is_executable: bool) -> bool {
         self.content == content && (self.is_executable || !is_executable)
     }
@@ -74,9 +75,9 @@ impl ExistingFile {
 
 /// Returns the short id of the task that has saved a file, even if the file has changed since.
 pub(super) fn writing_task(path: &Path) -> Option<String> {
-    let mut found = [0_u8; MARK_BYTES_MAX];
-    let length = lgetxattr(path, ATTRIBUTE, &mut found).ok()?;
-    let part = String::from_utf8_lossy(found.get(blake3::OUT_LEN..length)?);
+    let mut attribute = [0_u8; MARK_BYTES_MAX];
+    let length = lgetxattr(path, ATTRIBUTE, &mut attribute).ok()?;
+    let part = String::from_utf8_lossy(attribute.get(blake3::OUT_LEN..length)?);
     part.split('-').next().map(str::to_owned)
 }
 
@@ -106,7 +107,8 @@ pub(super) fn write_result(
     Ok(content)
 }
 
-/// Leaves out the directory, because a collision moves a file to its part's own.
+/// Returns the hash of a file's name and content. The directory is left out, because a collision
+/// moves the file to its part's own directory.
 fn mark(path: &str, content: &blake3::Hash) -> blake3::Hash {
     let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
     blake3::keyed_hash(content.as_bytes(), name.as_bytes())

@@ -85,7 +85,7 @@ impl LocalStreams {
         self.progress.clear();
         match stream {
             LogStream::Stdout => write_stdout(&mut self.stdout, bytes)?,
-            // A closed stderr must not cost the user the output files.
+            // Ignore write errors, so that the output files are still saved if stderr is closed.
             LogStream::Stderr => drop(self.stderr.write_all(bytes)),
         }
         Ok(())

@@ -45,8 +45,9 @@ pub(super) fn judge(start: &[u8], entrance: Entrance) -> Option<Verdict> {
         .then(|| Verdict::Refuse(format!("its headers exceed {HEAD_BYTES_MAX} bytes")))
 }
 
-/// Returns whether bytes that [`judge`] has left open belong to another protocol if the client
-/// pauses after them. A browser never pauses so early in a request.
+/// Returns whether `start`, on which [`judge`] could not decide, is short enough to be another
+/// protocol's first message. If the client then pauses, it is not a browser, which never pauses so
+/// early in a request.
 pub(super) fn is_short_token(start: &[u8]) -> bool {
     start.len() <= TOKEN_BYTES_MAX && !start.contains(&b'/')
 }
@@ -55,7 +56,8 @@ fn judge_request(head: &str, entrance: Entrance) -> Verdict {
     let (line, headers) = head.split_once('\n').unwrap_or((head, ""));
     let target = line.split([' ', '\r']).nth(1).unwrap_or_default();
 
-    // A page cannot remove the first header, and older browsers send only the second.
+    // A page cannot remove `Sec-Fetch-Site`. Older browsers lack it, and are recognised by
+    // `User-Agent`.
     let is_browser = header(headers, "sec-fetch-site").is_some()
         || header(headers, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"));
     let origin = header(headers, "origin");
@@ -95,7 +97,8 @@ fn header<'a>(headers: &'a str, wanted: &str) -> Option<&'a str> {
     Some(value.trim())
 }
 
-/// Returns whether a `Host` cannot be a name that an attacker has bound to this machine.
+/// Returns whether a `Host` header names the loopback interface. Any other name could be a DNS
+/// rebinding attack.
 fn is_loopback(host: &str) -> bool {
     let name = host
         .rsplit_once(':')

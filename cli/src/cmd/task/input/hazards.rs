@@ -131,8 +131,8 @@ pub(crate) fn check_collisions(args: &[String], columns: &[String], parts: &[Dra
     Ok(())
 }
 
-/// Returns the files below `out/` that an argument names after its part. A constant name is not a
-/// mistake, because each part then gets a directory of its own.
+/// Returns the paths below `out/` in `arg` that contain a placeholder, such as `out/{name}.png`.
+/// Constant paths are skipped, because each part then gets its own directory.
 fn outputs(arg: &str, columns: &[String]) -> Vec<Template> {
     let below_out = |word: &str| {
         let path = ["out/", "./out/", "/out/"]

@@ -27,6 +27,7 @@ use crate::files::replace;
 use crate::output::note;
 use crate::published::Published;
 use crate::session::Session;
+use crate::shell;
 
 /// Number of bytes that are read to recognise a WebAssembly module.
 const HEADER_BYTES: u64 = 1_024;
@@ -232,25 +233,12 @@ pub(crate) fn native_hint(command: &str, args: &[String]) -> String {
     let words: Vec<_> = [command]
         .into_iter()
         .chain(args.iter().map(String::as_str))
-        .map(shell_word)
+        .map(shell::quote_if_needed)
         .collect();
     format!(
         "To run a native program, put it after `--`: mesh30k run [OPTIONS] -- {}",
         words.join(" ")
     )
-}
-
-/// Quotes `word` for a POSIX shell, unless that is unnecessary.
-fn shell_word(word: &str) -> String {
-    let is_plain = !word.is_empty()
-        && word
-            .chars()
-            .all(|c| c.is_alphanumeric() || "._-+/=:@{}".contains(c));
-    if is_plain {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
 }
 
 /// Suggests what the user meant, after the node has found no agent for `program`.
@@ -335,14 +323,14 @@ fn stored(client: &ApiClient, hash: &Hash) -> Result<Option<BlobRef>> {
 
 /// Downloads a module into the node, unless the node already has it.
 fn store_download(client: &ApiClient, url: &str, checksum: Checksum) -> Result<BlobRef> {
-    let known = match checksum {
+    let blob_hash = match checksum {
         Checksum::Blake3(hash) => Some(hash),
         Checksum::Sha256(sha256) => alias_file(&sha256)
             .and_then(|file| read_text(&file, 64))
             .ok()
             .and_then(|text| text.parse().ok()),
     };
-    if let Some(hash) = known
+    if let Some(hash) = blob_hash
         && let Some(blob) = stored(client, &hash)?
     {
         return Ok(blob);

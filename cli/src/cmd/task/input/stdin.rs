@@ -20,11 +20,12 @@ use crate::output::note;
 
 /// Linux's default limit on the capacity of a pipe.
 const PIPE_BYTES_MAX: u64 = 1 << 20;
-/// The command says that it waits for a shared stdin after this time.
-const QUIET: Duration = Duration::from_secs(5);
+/// How long to wait for the end of a shared stdin before telling the user about the wait.
+const NOTICE_DELAY: Duration = Duration::from_secs(5);
 const ADVICE: &str = "if the program needs no input, as in a `while read` loop, add `</dev/null`";
 
-/// Lets `consume` read stdin to its end.
+/// Lets `consume` read stdin to its end. If a parent shell shares stdin, puts the input back
+/// afterwards where that is possible.
 pub(super) fn lend<T>(
     kind: Kind,
     consume: impl FnOnce(&mut dyn io::Read) -> Result<T>,
@@ -48,8 +49,8 @@ pub(super) fn lend<T>(
         return consumed;
     }
 
-    // In `producer | mesh30k run`, the shell has another stdin. Without /proc, only native jobs are
-    // worth a false hint.
+    // Compare stdin with the parent's. In `producer | mesh30k run`, they differ. Without /proc,
+    // assume that it is shared only for a native job, where a needless hint is acceptable.
     let is_shared = match fs::metadata(format!("/proc/{}/fd/0", parent_id())) {
         Ok(parents) => (parents.dev(), parents.ino()) == (own.dev(), own.ino()),
         Err(_) => kind == Kind::Native,
@@ -72,7 +73,7 @@ pub(super) fn lend<T>(
 fn read_head(stdin: &File) -> io::Result<Vec<u8>> {
     let (_reading, finished) = sync_channel::<()>(0);
     thread::spawn(move || {
-        if finished.recv_timeout(QUIET) == Err(RecvTimeoutError::Timeout) {
+        if finished.recv_timeout(NOTICE_DELAY) == Err(RecvTimeoutError::Timeout) {
             note(format_args!("waiting for the end of stdin; {ADVICE}"));
         }
     });

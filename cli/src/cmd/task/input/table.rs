@@ -15,7 +15,8 @@ use crate::output::note;
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// A longer name of a part is cut, because it may become the name of a directory.
 const NAME_CHARS_MAX: usize = 60;
-/// Of those that are equally frequent in the header, the last one wins.
+/// The candidate delimiters. The most frequent one in the header is used, and the later one wins a
+/// tie.
 const DELIMITERS: [u8; 3] = [b';', b',', b'\t'];
 
 /// A table. A list has the columns `{}` and `{name}`.
@@ -61,7 +62,10 @@ impl Table {
         let frequent = DELIMITERS
             .into_iter()
             .max_by_key(|it| unquoted.matches(char::from(*it)).count());
-        let delimiter = frequent.filter(|_| extension != "tsv").unwrap_or(b'\t');
+        let delimiter = match frequent {
+            Some(delimiter) if extension != "tsv" => delimiter,
+            _ => b'\t',
+        };
 
         let mut words = first
             .split(char::from(delimiter))
@@ -106,7 +110,8 @@ impl Table {
         }
     }
 
-    /// A row is one line, so that a stray quote cannot swallow the rows after it.
+    /// Parses a CSV or TSV table. Each row must be one line, so that a stray quote cannot swallow
+    /// the following rows.
     fn with_header(text: &str, delimiter: u8) -> Result<Self> {
         let mut builder = ReaderBuilder::new();
         let records = builder
@@ -117,7 +122,8 @@ impl Table {
             .zip(text.lines())
             .filter(|(_, content)| !content.is_empty());
 
-        // The last newline ends up in a value if its quote is still open.
+        // Append a newline. It becomes part of a value if the last line has an unclosed quote,
+        // which is then detected below.
         let ended = format!("{text}\n");
         let mut rows: Vec<Row> = Vec::new();
         for ((line, _), record) in lines.zip(records.from_reader(ended.as_bytes()).into_records()) {

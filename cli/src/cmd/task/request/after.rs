@@ -12,8 +12,8 @@ use mesh30k_types::native::Outputs;
 
 use crate::output::note;
 
-/// Returns the full ids. `read_now` are the local paths that the files of those tasks cannot
-/// replace later.
+/// Resolves the prefixes of `--after` to full ids. `read_now` has the local paths that are read at
+/// submission, so the output of those tasks cannot change them.
 pub(super) fn find(
     client: &ApiClient,
     prefixes: &[String],

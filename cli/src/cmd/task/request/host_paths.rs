@@ -1,5 +1,5 @@
-//! The host's paths in a native command. Many programs take a missing directory for an empty one,
-//! and succeed.
+//! Checks which hosts have the absolute paths in a native command. Many programs treat a missing
+//! directory as an empty one, and would succeed with a wrong result.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -122,8 +122,9 @@ fn absolute_paths<'a>(args: impl Iterator<Item = &'a str>) -> Vec<String> {
         .collect()
 }
 
-/// Returns the notice for the user, if the hosts may differ. A word that is a path on no member is
-/// taken for text.
+/// Restricts `options.hosts` to the members that have all the paths, if possible. Returns a notice
+/// for the user if the hosts differ. A word that exists as a path on no member is treated as plain
+/// text.
 fn restrict(options: &mut TaskOptions, paths: &[String], members: &[MemberData]) -> Option<String> {
     let names = |members: &[&MemberData]| {
         members

@@ -26,7 +26,8 @@ use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
 
-/// The image's directories are read-only, so the job keeps its own values of these.
+/// Variables that the job does not inherit from the image, because the image's directories are
+/// read-only.
 const OWN_VARIABLES: [&str; 3] = ["HOME", "TMPDIR", "PWD"];
 
 #[derive(Args)]
@@ -127,8 +128,8 @@ impl ImageArgs {
     }
 }
 
-/// Programs silently use their defaults if they find no settings in their home directory. An image
-/// has one even if it does not set `HOME`.
+/// Returns a notice that the job's `HOME` is not the image's. Programs silently use their defaults
+/// if they find no settings there. An image has a home directory even if it does not set `HOME`.
 fn home_notice(home: &str) -> String {
     format!(
         "the job's HOME is an empty directory; if it needs settings or packages from the image's \

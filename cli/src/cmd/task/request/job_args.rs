@@ -238,8 +238,8 @@ impl JobArgs {
         Ok(())
     }
 
-    /// Returns the `--mount` arguments. A local checkpoint is among them, so that the job continues
-    /// as it would here.
+    /// Returns the `--mount` arguments. If the path of `--checkpoint` exists locally, it is added,
+    /// so that the job resumes from it as a local run would.
     pub(crate) fn mounts(&self) -> Vec<MountArg> {
         let mut mounts = self.mount.clone();
         if let Some(path) = &self.checkpoint
@@ -321,7 +321,8 @@ impl JobArgs {
             .collect()
     }
 
-    /// The last `--env` for a name wins. A project keeps this machine's time zone.
+    /// Returns the job's variables. The last `--env` for a name wins. With `--project`, `TZ`
+    /// defaults to this machine's time zone.
     fn variables(&self) -> BTreeMap<String, Option<String>> {
         let zone = self
             .project

@@ -24,7 +24,8 @@ pub(crate) fn mandate(wallet: &Wallet, task: Hash, max_cost: Uftns) -> Result<Op
     if spender == wallet.account() {
         return Ok(None);
     }
-    // The limit also counts money that is locked but will be refunded.
+    // Double the limit, because a mandate also counts money that is locked in escrow and refunded
+    // later.
     let limit = Uftns(max_cost.0.saturating_mul(2));
     Ok(Some(wallet.mandate(spender, task, limit)?))
 }

@@ -95,7 +95,7 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         let key = SecretKey::from_seed(*keystore.unlock(name, &passphrase)?.seed());
         let wallet = Wallet::of_account(client, key, entry.account)?;
         let op = RotateKey::Account(KeyPolicy::single(PublicKey(next.public())));
-        let told = wallet
+        let row = wallet
             .execute(Operation::RotateKey(op), FINAL_TIMEOUT)
             .with_context(|| {
                 format!(
@@ -103,7 +103,7 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
 `mesh30k wallet key rotate {name}` to resume"
                 )
             })?;
-        height = told.height;
+        height = row.height;
     }
 
     let old_name = keystore.promote_next(&lock, name)?;
@@ -116,12 +116,12 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
     };
 
     let mut out = Output::new(&rotated);
-    let told = match height {
+    let finality = match height {
         Some(height) => format!("final in block {height}"),
         None => "already on the ledger".to_owned(),
     };
     out.line(format!(
-        "rotated key {name}, the account is unchanged: {told}"
+        "rotated key {name}, the account is unchanged: {finality}"
     ));
     out.line(format!("  account     {}", rotated.account));
     out.line(format!("  public key  {}", rotated.public_key));

@@ -30,8 +30,8 @@ pub(crate) struct ProveArgs {
 }
 
 pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
-    let found = offences(read_text(&args.file, FILE_BYTES_MAX)?.as_bytes());
-    let found = found.map_err(|error| {
+    let proven = offences(read_text(&args.file, FILE_BYTES_MAX)?.as_bytes());
+    let proven = proven.map_err(|error| {
         UsageError(format!(
             "{}: {}",
             args.file.display(),
@@ -39,18 +39,18 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
         ))
     })?;
     ensure!(
-        found.len() <= 1 || !session.is_offline(),
+        proven.len() <= 1 || !session.is_offline(),
         UsageError(format!(
             "--offline writes one transaction, but the evidence proves {} offences",
-            found.len()
+            proven.len()
         ))
     );
 
-    let count = found.len();
+    let count = proven.len();
     let mut rows = Vec::new();
     let mut failures = Vec::new();
-    for offence in found {
-        let said = describe_offence(&offence.place());
+    for offence in proven {
+        let description = describe_offence(&offence.place());
         match session.submit(
             &args.key,
             Operation::ProveEquivocation(ProveEquivocation(Box::new(offence))),
@@ -59,14 +59,14 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
             Ok(Some(row)) => {
                 let outcome = row.outcome.clone().unwrap_or_default();
                 emit_line(format!(
-                    "{said}: {outcome}; final in block {}",
+                    "{description}: {outcome}; final in block {}",
                     or_dash(row.height)
                 ));
                 rows.push(row);
             }
             // Continue after an error. One offence may already have been slashed, and the others
             // should still be submitted.
-            Err(error) => failures.push(error.context(said)),
+            Err(error) => failures.push(error.context(description)),
         }
     }
 

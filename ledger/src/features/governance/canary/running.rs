@@ -12,10 +12,10 @@ pub(crate) fn supersede(
     working: &mut WorkingState<'_>,
     changes: &[ParameterChange],
 ) -> Result<(), StateError> {
-    let is_changed = |own: &ParameterChange| {
+    let is_changed = |tried: &ParameterChange| {
         changes
             .iter()
-            .any(|change| change.parameter == own.parameter)
+            .any(|change| change.parameter == tried.parameter)
     };
 
     for mut record in all(working)?

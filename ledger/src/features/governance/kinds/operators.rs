@@ -55,7 +55,7 @@ pub(crate) fn apply(
     working.lift_freezes_everywhere(|freeze| freeze.by == Freezer::Operators)?;
     members::revoke_invitations_except(working, &operators.keys)?;
     working.write(keyspace::OPERATORS.to_vec(), operators);
-    // A rollback does not restore this cache, so change it last.
+    // A rollback does not restore the cached `chain.operators`, so change it last.
     Ok(std::mem::replace(
         &mut working.chain.operators,
         operators.clone(),

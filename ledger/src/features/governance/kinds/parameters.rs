@@ -66,7 +66,8 @@ pub(crate) fn check(
     if let Some(twice) = changes.iter().find(|change| !seen.insert(change.parameter)) {
         return Err(Rejection::ParameterTwice(twice.parameter).into());
     }
-    Ok(changed(working, changes).check(&working.must_read::<Constitution>(Constitution::KEY)?)?)
+    Ok(with_changes(working, changes)
+        .check(&working.must_read::<Constitution>(Constitution::KEY)?)?)
 }
 
 /// Applies checked changes, and returns the previous values. A rollback does not restore the
@@ -80,13 +81,13 @@ pub(crate) fn apply(
         ..*change
     };
     let undo = changes.iter().map(previous).collect();
-    let parameters = changed(working, changes);
+    let parameters = with_changes(working, changes);
     working.write(keyspace::PARAMETERS.to_vec(), &parameters);
     working.chain.parameters = parameters;
     undo
 }
 
-fn changed(working: &WorkingState<'_>, changes: &[ParameterChange]) -> Parameters {
+fn with_changes(working: &WorkingState<'_>, changes: &[ParameterChange]) -> Parameters {
     let mut parameters = working.chain.parameters.clone();
     parameters.extend(
         changes

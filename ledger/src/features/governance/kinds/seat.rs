@@ -45,7 +45,7 @@ pub struct SeatChange {
 pub(crate) enum Plan {
     /// The validator begins its next term.
     ReElect,
-    /// These are the pending changes afterwards.
+    /// The change is requested. Holds the pending seat changes, including this one.
     Request(PendingSeats),
 }
 

@@ -1,5 +1,5 @@
-//! Bounded waits for agents that may have missed a switch. Times are monotonic unless their name
-//! says otherwise.
+//! Bounded waits for agents that may have missed a context switch. A *doubt* is a reason to suspect
+//! such a miss. Times are monotonic unless their name says otherwise.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,11 @@ use super::registers::Version;
 const TICK_GAP_MAX_MS: u64 = 3_000;
 /// Time after T by which the other hosts have made a switch.
 const SETTLE_MS: u64 = 500;
-/// How long a host that has seen no context waits for its other peers, once an answer shows that it
-/// is connected.
+/// If a host has never seen a context, its jobs wait at most this long after the first peer has
+/// answered.
 const UNUSED_WAIT_MAX_MS: u64 = 2_000;
-/// Without an entry, an agent still catches up in the next periodic round.
+/// Maximum number of doubts. An agent whose doubt is dropped still catches up in the next periodic
+/// round.
 const DOUBTS_MAX: usize = 16_384;
 
 /// The reason why a host must ask its peers.
@@ -54,7 +55,8 @@ impl Cause {
     }
 }
 
-/// Decides when a host asks its peers out of turn, and whose jobs wait for the answers.
+/// Decides when a host queries its peers outside the periodic rounds, and which agents' jobs wait
+/// for the answers.
 #[derive(Debug, Default)]
 pub struct Doubts {
     since: BTreeMap<Cause, TimeMs>,
@@ -79,7 +81,7 @@ impl Doubts {
         }
     }
 
-    /// Records a peer's answer to a question that was sent at `asked`.
+    /// Records a peer's answer to a query that was sent at `asked`.
     pub fn on_answer(&mut self, asked: TimeMs, now: TimeMs) {
         if self
             .since
@@ -134,7 +136,8 @@ impl Doubts {
             .any(|(cause, since)| cause.answerable(*since) <= now)
     }
 
-    /// Records a round of questions. It is complete if every peer answered.
+    /// Records a round of queries, and removes the doubts that it has settled. A round is complete
+    /// if every peer answered.
     pub fn on_round(&mut self, began: TimeMs, is_complete: bool) {
         self.since.retain(|cause, since| {
             let end = if is_complete {

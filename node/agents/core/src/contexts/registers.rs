@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Number of cancelled switches that a node remembers. It far exceeds the number of contexts that
 /// stay pinned.
 const CANCELLED_MAX: usize = 4_096;
-/// A switch that was made further in the future than this was dated by a wrong clock.
+/// An applied switch that is dated further in the future than this came from a wrong clock.
 const POSTDATED_US: i64 = 30_000_000;
 
 /// Orders switches by their T. The content breaks a tie in the same way on every host.
@@ -145,7 +145,8 @@ impl<C: Clone + PartialEq> Registers<C> {
         is_changed
     }
 
-    /// Records that nobody may catch up with a switch. Returns `false` if that was known.
+    /// Records that a switch was cancelled, so that no agent catches up with it. Returns `false` if
+    /// it was already recorded.
     pub fn cancel(&mut self, event: EventId) -> bool {
         if self.is_cancelled(event) {
             return false;

@@ -35,8 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Tells a waiting thread to give up.
 pub(super) type IsOver<'a> = &'a dyn Fn() -> bool;
 
-/// The server is stopped with all its descendants when this is dropped, or when the thread that
-/// opened it exits.
+/// A running MCP server. It is stopped with all its descendants when this value is dropped, or when
+/// the thread that opened it exits.
 pub(super) struct Connection {
     session: RunningService<RoleClient, Listener>,
     runtime: Runtime,
@@ -99,11 +99,11 @@ impl Connection {
                 process.stop();
                 let log = String::from_utf8_lossy(&process.log.lock()).into_owned();
                 let last = log.lines().rfind(|line| !line.trim().is_empty());
-                let said = last
+                let stderr_note = last
                     .map(|line| format!("; it said: {line:.300}"))
                     .unwrap_or_default();
                 bail!(
-                    "{} did not start as an MCP server on stdio ({:.200}){said}",
+                    "{} did not start as an MCP server on stdio ({:.200}){stderr_note}",
                     program.path,
                     error.to_string()
                 )
@@ -125,7 +125,8 @@ impl Connection {
             .context("cannot list the server's tools")
     }
 
-    /// Does not use `list_all_tools`, which may answer from a cache.
+    /// Reads all pages of the tool list. It does not use `list_all_tools`, which may answer from a
+    /// cache.
     async fn read_pages(&self) -> Result<Vec<Tool>> {
         let mut tools = Vec::new();
         let mut cursor = None;

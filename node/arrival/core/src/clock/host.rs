@@ -61,10 +61,10 @@ pub fn guarded_target(
     let Some(host) = host.and_then(HostClock::checked) else {
         return from_lead;
     };
-    let own = LocalTimeUs(target.0).plus_us(host.offset_us);
-    let gap_us = from_lead.since_us(own).saturating_abs();
+    let from_time_service = LocalTimeUs(target.0).plus_us(host.offset_us);
+    let gap_us = from_lead.since_us(from_time_service).saturating_abs();
     if gap_us > GUARD_US.saturating_add(i64::from(host.bound_us)) {
-        own
+        from_time_service
     } else {
         from_lead
     }

@@ -95,16 +95,19 @@ enum Contradiction {
 #[derive(Clone, Debug, Default)]
 pub struct ClockLink {
     ring: VecDeque<Exchange>,
-    kept: Option<Exchange>,
+    /// The best exchange evicted from `ring`. It remains a candidate for `best`.
+    best_evicted: Option<Exchange>,
     /// The exchange with the smallest error bound (half the round trip plus the clock drift since
     /// then). All bounds grow at the same rate, so only a new exchange can change this field.
     best: Option<Exchange>,
     /// The minimum round trip and the time of its measurement. It expires after `MIN_WINDOW_US`.
-    least: Option<(i64, MeshTimeUs)>,
+    min_round_trip: Option<(i64, MeshTimeUs)>,
+    /// Number of exchanges accepted since the last refit.
     unfitted: u8,
     skew: Option<SkewFit>,
     /// Time of the last update to the error of `skew`.
     fitted: Option<MeshTimeUs>,
+    /// Consecutive outliers, which are held back until a clock step is confirmed or ruled out.
     suspects: Vec<Exchange>,
     /// Number of trailing entries in `suspects` that are classified as `Contradiction::Certain`.
     certain: usize,
@@ -173,14 +176,14 @@ impl ClockLink {
 
     fn accept(&mut self, exchange: Exchange) {
         let rho_ppm = self.rho_ppm();
-        let kept = self.kept;
+        let previous_evicted = self.best_evicted;
 
-        let gone = if self.ring.len() >= RING_LEN {
+        let evicted = if self.ring.len() >= RING_LEN {
             self.ring.pop_front()
         } else {
             None
         };
-        if let Some(old) = gone {
+        if let Some(old) = evicted {
             self.keep_if_better(old, exchange.t4);
         }
         self.ring.push_back(exchange);
@@ -194,32 +197,33 @@ impl ClockLink {
         }
 
         // The minimum and the best sample may be among the exchanges that were just dropped.
-        let left = [gone, kept.filter(|_| self.kept != kept)];
-        self.update_minimum(exchange, left);
-        self.update_best(exchange, left, rho_ppm);
+        let replaced = previous_evicted.filter(|old| self.best_evicted != Some(*old));
+        let dropped = [evicted, replaced];
+        self.update_minimum(exchange, dropped);
+        self.update_best(exchange, dropped, rho_ppm);
     }
 
-    /// Updates the minimum round trip after `new` was added. `left` holds any exchanges that were
+    /// Updates the minimum round trip after `new` was added. `dropped` holds any exchanges that were
     /// evicted.
-    fn update_minimum(&mut self, new: Exchange, left: [Option<Exchange>; 2]) {
+    fn update_minimum(&mut self, new: Exchange, dropped: [Option<Exchange>; 2]) {
         let new_us = new.delay_us();
         let now = new.t4;
-        let stands =
-            |us: i64, at| is_fresh(at, now) && left.iter().flatten().all(|e| e.delay_us() > us);
-        self.least = match self.least {
+        let is_still_valid =
+            |us: i64, at| is_fresh(at, now) && dropped.iter().flatten().all(|e| e.delay_us() > us);
+        self.min_round_trip = match self.min_round_trip {
             Some((us, _)) if new_us <= us => Some((new_us, now)),
-            Some((us, at)) if stands(us, at) => Some((us, at)),
-            _ => self.least_at(now),
+            Some((us, at)) if is_still_valid(us, at) => Some((us, at)),
+            _ => self.find_min_round_trip(now),
         };
     }
 
     /// Updates `best` after `new` was added. A full scan is usually unnecessary: while the drift
     /// bound `rho_ppm` is unchanged, all error bounds grow equally.
-    fn update_best(&mut self, new: Exchange, left: [Option<Exchange>; 2], rho_ppm: f64) {
+    fn update_best(&mut self, new: Exchange, dropped: [Option<Exchange>; 2], rho_ppm: f64) {
         let is_same_rate = self.rho_ppm().to_bits() == rho_ppm.to_bits();
         let cost_us = |e: &Exchange| cost_us(e, 0.0, rho_ppm, new.t4);
         self.best = match self.best {
-            Some(best) if is_same_rate && !left.contains(&Some(best)) => {
+            Some(best) if is_same_rate && !dropped.contains(&Some(best)) => {
                 Some(if cost_us(&new) < cost_us(&best) {
                     new
                 } else {
@@ -274,14 +278,14 @@ impl ClockLink {
             return;
         };
 
-        let from_known_us = (offset_us - known.offset_us).abs();
+        let from_estimate_us = (offset_us - known.offset_us).abs();
         let from_suspect_us = (offset_us - suspect.offset_us()).abs();
-        if from_known_us > known.bound_us + bound_us {
+        if from_estimate_us > known.bound_us + bound_us {
             if from_suspect_us <= suspect.delay_us() as f64 / 2.0 + bound_us {
                 self.suspects = vec![suspect];
-                self.step();
+                self.restart_after_step();
             }
-        } else if self.certain == 0 && from_known_us + bound_us <= from_suspect_us {
+        } else if self.certain == 0 && from_estimate_us + bound_us <= from_suspect_us {
             for exchange in std::mem::take(&mut self.suspects) {
                 self.accept(exchange);
             }
@@ -290,11 +294,13 @@ impl ClockLink {
 
     /// Shifts the stored exchanges after the parent's clock was corrected by `by_us`.
     pub fn correct(&mut self, by_us: i64) {
-        let kept = [&mut self.kept, &mut self.best].into_iter().flatten();
+        let kept = [&mut self.best_evicted, &mut self.best]
+            .into_iter()
+            .flatten();
         for exchange in self.ring.iter_mut().chain(&mut self.suspects).chain(kept) {
             *exchange = exchange.corrected(by_us);
         }
-        self.least = self.least.map(|(us, at)| (us, at.plus_us(by_us)));
+        self.min_round_trip = self.min_round_trip.map(|(us, at)| (us, at.plus_us(by_us)));
     }
 
     /// Returns the number of exchanges in the ring.
@@ -323,7 +329,7 @@ impl ClockLink {
     }
 
     fn candidates(&self) -> impl Iterator<Item = &Exchange> {
-        self.ring.iter().chain(self.kept.iter())
+        self.ring.iter().chain(self.best_evicted.iter())
     }
 
     fn rho_ppm(&self) -> f64 {
@@ -334,13 +340,13 @@ impl ClockLink {
 
     fn delay_min_us(&self, now: MeshTimeUs) -> Option<f64> {
         let least = self
-            .least
+            .min_round_trip
             .filter(|(_, at)| is_fresh(*at, now))
-            .or_else(|| self.least_at(now));
+            .or_else(|| self.find_min_round_trip(now));
         least.map(|(us, _)| us as f64)
     }
 
-    fn least_at(&self, now: MeshTimeUs) -> Option<(i64, MeshTimeUs)> {
+    fn find_min_round_trip(&self, now: MeshTimeUs) -> Option<(i64, MeshTimeUs)> {
         let least = |exchanges: &mut dyn Iterator<Item = &Exchange>| {
             exchanges
                 .map(|e| (e.delay_us(), e.t4))
@@ -352,8 +358,8 @@ impl ClockLink {
 
     fn keep_if_better(&mut self, old: Exchange, now: MeshTimeUs) {
         let rho = self.rho_ppm();
-        let fresh = self.kept.filter(|k| is_fresh(k.t4, now));
-        self.kept = match fresh {
+        let fresh = self.best_evicted.filter(|k| is_fresh(k.t4, now));
+        self.best_evicted = match fresh {
             Some(kept) if cost_us(&kept, 0.0, rho, now) <= cost_us(&old, 0.0, rho, now) => {
                 Some(kept)
             }
@@ -423,16 +429,16 @@ impl ClockLink {
             0
         };
         if self.certain >= STEP_CONFIRMATIONS || self.suspects.len() >= SMALL_STEP_CONFIRMATIONS {
-            self.step();
+            self.restart_after_step();
         }
     }
 
-    fn step(&mut self) {
+    fn restart_after_step(&mut self) {
         self.steps = self.steps.saturating_add(1);
         self.ring.clear();
-        self.kept = None;
+        self.best_evicted = None;
         self.best = None;
-        self.least = None;
+        self.min_round_trip = None;
         self.certain = 0;
         self.skew = None;
         for exchange in std::mem::take(&mut self.suspects) {
@@ -470,7 +476,7 @@ impl ClockLink {
         // buffer. Rerouting can move extra delay from one direction to the other, and the fit would
         // mistake that for skew.
         let of_window_us = self
-            .least
+            .min_round_trip
             .filter(|(_, at)| is_fresh(*at, last))
             .map_or(i64::MAX, |(us, _)| us);
         let minimum = of_ring_us.min(of_window_us) as f64;
@@ -546,7 +552,7 @@ mod tests {
             );
             let later = exchange.t4.plus_us(400_000_000);
             for now in [exchange.t4, later] {
-                let least = link.least_at(now).map(|(us, _)| us as f64);
+                let least = link.find_min_round_trip(now).map(|(us, _)| us as f64);
                 assert_eq!(link.delay_min_us(now), least, "turn {turn}");
             }
         }

@@ -59,15 +59,15 @@ impl ClockSet {
 
     /// Records a report from the child's own time service, received at `now`. A report that is too
     /// imprecise is discarded and clears the previous one.
-    pub fn record_host(&mut self, now: MeshTimeUs, says: HostClock) {
-        let Some(says) = says.checked() else {
+    pub fn record_host(&mut self, now: MeshTimeUs, report: HostClock) {
+        let Some(report) = report.checked() else {
             self.host = None;
             return;
         };
-        self.host = Some((now, says));
-        let own_us = says.offset_us as f64 - self.parent_error_us;
+        self.host = Some((now, report));
+        let own_us = report.offset_us as f64 - self.parent_error_us;
         for link in self.links.values_mut() {
-            link.on_time_service_report(now, own_us, f64::from(says.bound_us));
+            link.on_time_service_report(now, own_us, f64::from(report.bound_us));
         }
     }
 
@@ -82,12 +82,12 @@ impl ClockSet {
         for link in self.links.values_mut() {
             link.correct(by_us);
         }
-        if let Some((heard, _)) = &mut self.host {
-            *heard = heard.plus_us(by_us);
+        if let Some((received_at, _)) = &mut self.host {
+            *received_at = received_at.plus_us(by_us);
         }
         self.mesh_time = self
             .mesh_time
-            .map(|(heard, offset_us)| (heard.plus_us(by_us), offset_us));
+            .map(|(received_at, offset_us)| (received_at.plus_us(by_us), offset_us));
     }
 
     /// Returns `true` if a recent exchange contradicts the estimate. The caller should measure
@@ -131,22 +131,25 @@ impl ClockSet {
             return Some(self.refined_by_mesh_time(&agreed, now).unwrap_or(agreed));
         };
 
-        let own = OffsetVote {
+        let time_service = OffsetVote {
             offset_us: offset_us - self.parent_error_us,
             bound_us,
             // Root distance is half the round trip plus dispersion.
             delay_min_us: 2.0 * bound_us,
         };
         let anchors = vote_of(&agreed);
-        if (own.offset_us - anchors.offset_us).abs() > own.bound_us + anchors.bound_us {
+        if (time_service.offset_us - anchors.offset_us).abs()
+            > time_service.bound_us + anchors.bound_us
+        {
             return Some(agreed);
         }
 
-        let offset_us = weighted_mean([&anchors, &own].into_iter())?;
+        let offset_us = weighted_mean([&anchors, &time_service].into_iter())?;
         let shift = |v: &OffsetVote| (v.offset_us - offset_us).abs();
         Some(ClockEstimate {
             offset_us,
-            bound_us: (anchors.bound_us + shift(&anchors)).min(own.bound_us + shift(&own)),
+            bound_us: (anchors.bound_us + shift(&anchors))
+                .min(time_service.bound_us + shift(&time_service)),
             sigma_us: agreed.sigma_us.min(SIGMA_OF_BOUND * bound_us),
             ..agreed
         })
@@ -185,18 +188,18 @@ impl ClockSet {
     /// Returns the offset from the host's mesh time, extrapolated to `now`, or `None` if the report
     /// has expired.
     fn mesh_time_offset_us(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<f64> {
-        let (heard, offset_us) = self.mesh_time?;
-        Some(offset_us as f64 + agreed.skew_ppm * report_age_s(heard, now)?)
+        let (received_at, offset_us) = self.mesh_time?;
+        Some(offset_us as f64 + agreed.skew_ppm * report_age_s(received_at, now)?)
     }
 
     /// Returns the time service's offset and error bound, extrapolated to `now`, or `None` if its
     /// report has expired.
     fn host_offset(&self, agreed: &ClockEstimate, now: MeshTimeUs) -> Option<(f64, f64)> {
-        let (heard, says) = self.host?;
-        let age_s = report_age_s(heard, now)?;
+        let (received_at, report) = self.host?;
+        let age_s = report_age_s(received_at, now)?;
         Some((
-            says.offset_us as f64 + agreed.skew_ppm * age_s,
-            f64::from(says.bound_us) + RHO_UNFITTED_PPM * age_s,
+            report.offset_us as f64 + agreed.skew_ppm * age_s,
+            f64::from(report.bound_us) + RHO_UNFITTED_PPM * age_s,
         ))
     }
 
@@ -252,9 +255,9 @@ const fn vote_of(estimate: &ClockEstimate) -> OffsetVote {
     }
 }
 
-/// Returns the age of a report that was received at `heard`, or `None` if it has expired.
-fn report_age_s(heard: MeshTimeUs, now: MeshTimeUs) -> Option<f64> {
-    let age_us = now.since_us(heard);
+/// Returns the age of a report that was received at `received_at`, or `None` if it has expired.
+fn report_age_s(received_at: MeshTimeUs, now: MeshTimeUs) -> Option<f64> {
+    let age_us = now.since_us(received_at);
     (0..=MAX_HOST_AGE_US)
         .contains(&age_us)
         .then_some(age_us as f64 / 1e6)

@@ -32,12 +32,12 @@ pub struct SkewFit {
 pub fn fit_skew(points: &[SkewPoint]) -> Option<SkewFit> {
     let first = weighted_fit(points)?;
     let limit = 3.0 * first.residual_us.max(NOISE_FLOOR_US);
-    let kept: Vec<SkewPoint> = points
+    let inliers: Vec<SkewPoint> = points
         .iter()
         .copied()
         .filter(|(x, y, _)| (y - first.intercept_us - first.slope * x).abs() <= limit)
         .collect();
-    let fit = weighted_fit(&kept)?;
+    let fit = weighted_fit(&inliers)?;
     let usable = fit.error <= MAX_ERROR_PPM && fit.slope.abs() <= MAX_SKEW_PPM;
     usable.then_some(SkewFit {
         ppm: fit.slope,
@@ -78,7 +78,7 @@ fn weighted_fit(points: &[SkewPoint]) -> Option<Line> {
         .iter()
         .map(|(x, _, n)| weight(*n) * (x - mean_x).powi(2))
         .sum();
-    let shared: f64 = points
+    let covariance: f64 = points
         .iter()
         .map(|(x, y, n)| weight(*n) * (x - mean_x) * (y - mean_y))
         .sum();
@@ -86,7 +86,7 @@ fn weighted_fit(points: &[SkewPoint]) -> Option<Line> {
         return None;
     }
 
-    let slope = shared / spread;
+    let slope = covariance / spread;
     let intercept_us = mean_y - slope * mean_x;
 
     let misfit: f64 = points

@@ -22,8 +22,8 @@ use super::link::{ClockEstimate, ClockLink};
 const SOURCES: usize = 3;
 /// Two clocks agree if they differ by at most this much plus their error bounds.
 const AGREEMENT_US: f64 = 1_000_000.0;
-/// The last block may be seconds old, so it cannot decide between two clocks that are closer than
-/// this.
+/// Minimum difference between two clocks at which the last block's time can break a tie. That block
+/// may be several seconds old.
 const DECIDABLE_US: f64 = 20_000_000.0;
 /// A validator counts as down after it has failed to respond for this long.
 const DOWN_MS: u64 = 10_000;
@@ -138,9 +138,9 @@ impl TimeSources {
         self.own_offset_us = offset_us as f64;
     }
 
-    /// Lets the time of the last final block decide between two clocks. Unlike an earlier median,
-    /// it is the same on all nodes, even after a restart. Use it only where block time follows mesh
-    /// time.
+    /// Sets the time of the last final block, which breaks a tie between two clocks that disagree.
+    /// Unlike an earlier median, it is the same on all nodes, even after a restart. Use it only
+    /// where block time follows mesh time.
     pub const fn set_last_block(&mut self, time: TimeMs) {
         self.last_block = Some(time);
     }
@@ -226,15 +226,15 @@ impl TimeSources {
     /// Returns mesh time at the local time `at`, or `None` if the caller should keep its last
     /// estimate (holdover).
     ///
-    /// Of two clocks, the first is used. If they disagree, the last block breaks the tie, or else
-    /// the last median of three, or else the local clock. A single clock is used only if all other
-    /// validators are down.
+    /// If only two clocks are available and they agree, the first is used. If they disagree, the
+    /// last block breaks the tie, or else the last median of three, or else the local clock. A
+    /// single clock is used only if all other validators are down.
     pub fn median(&mut self, now: TimeMs, at: TimeUs) -> Option<MedianClock> {
-        let known = self
+        let available = self
             .validators
             .iter()
             .filter_map(|node| Some((*node, self.estimate(*node, now, at)?)));
-        let mut clocks: Vec<(NodeId, ClockEstimate)> = known.take(SOURCES).collect();
+        let mut clocks: Vec<(NodeId, ClockEstimate)> = available.take(SOURCES).collect();
 
         let mut outliers = Vec::new();
         let estimate = match clocks[..] {

@@ -22,8 +22,8 @@ impl LeadTimeLimiter {
             return self.granted_us;
         }
         let limit_us = self.granted_us * MAX_GROWTH;
-        let known = self.granted_us > 0.0;
-        self.held_back = known && wanted_us > limit_us && !self.held_back;
+        let has_previous = self.granted_us > 0.0;
+        self.held_back = has_previous && wanted_us > limit_us && !self.held_back;
         self.granted_us = if self.held_back { limit_us } else { wanted_us };
         self.granted_us
     }

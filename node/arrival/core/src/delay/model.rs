@@ -307,10 +307,10 @@ impl DelayModel {
 
     /// Returns the median and spread of the delays, adjusted to `clock`.
     fn delays(&self, clock: &ClockEstimate) -> Option<(f64, f64)> {
-        let known = self.delay_stats?;
+        let cached = self.delay_stats?;
         Some((
-            known.median_us + known.offset_us - clock.offset_at_us(known.at),
-            known.spread_us,
+            cached.median_us + cached.offset_us - clock.offset_at_us(cached.at),
+            cached.spread_us,
         ))
     }
 

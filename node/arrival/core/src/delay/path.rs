@@ -83,15 +83,15 @@ impl PathRing {
             .rev()
             .take(count)
             .map(|sample| delay_us(*sample, clock));
-        let mut held = 0_usize;
+        let mut len = 0_usize;
         for (slot, us) in delays
             .iter_mut()
             .zip(newest.filter(|us| us.abs() < MAX_SAMPLE_US))
         {
             *slot = us;
-            held = held.saturating_add(1);
+            len = len.saturating_add(1);
         }
-        let newest = delays.get_mut(..held)?;
+        let newest = delays.get_mut(..len)?;
         newest.sort_unstable_by(f64::total_cmp);
         quantile(newest, 0.5)
     }
@@ -106,7 +106,7 @@ impl PathRing {
                 .map_or(f64::INFINITY, |sample| delay_us(*sample, clock))
         };
 
-        // A new skew can reorder all samples. Otherwise, only the new ones need a place.
+        // A new skew can reorder all samples. Otherwise, only the new samples need to be inserted.
         if self.skew_ppm.to_bits() != clock.skew_ppm.to_bits() {
             insertion_sort(by_delay, delay_at);
         } else {
@@ -120,11 +120,11 @@ impl PathRing {
         // Leave out implausible delays at both ends.
         let from = by_delay.partition_point(|place| delay_at(*place) <= -MAX_SAMPLE_US);
         let to = by_delay.partition_point(|place| delay_at(*place) < MAX_SAMPLE_US);
-        let sound = by_delay.get(from..to)?;
-        let delay_of = |index: usize| sound.get(index).map(|place| delay_at(*place));
+        let plausible = by_delay.get(from..to)?;
+        let delay_of = |index: usize| plausible.get(index).map(|place| delay_at(*place));
         Some((
-            quantile_of(sound.len(), delay_of, 0.5)?,
-            quantile_of(sound.len(), delay_of, 0.9)?,
+            quantile_of(plausible.len(), delay_of, 0.5)?,
+            quantile_of(plausible.len(), delay_of, 0.9)?,
         ))
     }
 }

@@ -65,11 +65,11 @@ impl AgentProgress {
 
     /// Returns an attached agent's start time minus `target`.
     ///
-    /// A start far in the future, or long before the target time, comes from a host whose mesh time
-    /// is wrong. The program did start, but nobody knows when.
+    /// Returns `None` if the start is far in the future or long before the target time. The host's
+    /// mesh time is then wrong: the program did start, but at an unknown time.
     pub(super) fn start_error_us(&self, target: LocalTimeUs) -> Option<i64> {
-        let (claimed, heard) = self.released?;
-        let plausible = target.minus_us(MAX_OUTSIDE_US).0..=heard.plus_us(MAX_OUTSIDE_US).0;
+        let (claimed, received_at) = self.released?;
+        let plausible = target.minus_us(MAX_OUTSIDE_US).0..=received_at.plus_us(MAX_OUTSIDE_US).0;
         plausible
             .contains(&claimed.0)
             .then(|| claimed.since_us(target))
@@ -82,8 +82,8 @@ impl AgentProgress {
             return;
         }
         self.stage = stage;
-        // A start refutes every earlier miss, except for a failure or conflict whose report
-        // overtook it.
+        // A start disproves an earlier miss. Keep a failure or conflict, because its report may
+        // simply have arrived before the report of the start.
         if self.has_started() && !has_failed {
             self.miss = None;
         }

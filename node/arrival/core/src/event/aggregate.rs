@@ -233,8 +233,8 @@ impl Tally {
         }
     }
 
-    /// Returns, per class, how many of the agents enrolled at dispatch this tally lacks. An agent
-    /// that has changed its class since then is not missing.
+    /// Returns, per class, how many of the agents that were enrolled at dispatch are missing from
+    /// this tally. An agent that has changed its class since then does not count as missing.
     pub(super) fn missing(&self, dispatched: &[u32; 6]) -> [u32; 6] {
         let total = dispatched.iter().copied().fold(0, u32::saturating_add);
         let mut left = total.saturating_sub(self.sum(|counts| counts.enrolled));

@@ -1,4 +1,4 @@
-//! The orchestrator's direct line to the hosts of attached agents.
+//! Direct delivery from the orchestrator to the hosts of attached agents, bypassing the event tree.
 //!
 //! Replacing a coordinator or a cluster lead takes longer than the usual lead time, and no standby
 //! can act for a program. The orchestrator therefore also sends an action straight to these hosts,
@@ -26,8 +26,9 @@ pub const MAX_DIRECT_HOSTS: usize = 256;
 /// Hosts are asked for outstanding answers this long after the target time, and then at doubling
 /// intervals.
 const FIRST_REMINDER_US: i64 = 800_000;
-/// With a minimum, hosts repeat their answers this long before the target time. A host that has
-/// gone offline since its programs got ready then does not count.
+/// Time before the target time at which the orchestrator of an event with a minimum asks all hosts
+/// to repeat their answers (the roll call). A host that has gone offline since its programs became
+/// ready then does not count towards the minimum.
 const ROLL_CALL_US: i64 = MINIMUM_CHECK_US + 1_500_000;
 
 /// What the orchestrator has decided about an action.
@@ -41,7 +42,8 @@ pub enum Decision {
     Cancel,
 }
 
-/// A message from the orchestrator to a host. It is complete, so that earlier ones may be lost.
+/// A message from the orchestrator to a host. It carries the full state, so it does not matter if
+/// earlier messages were lost.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct DirectOrder {
     pub event: SignedEvent,
@@ -99,7 +101,7 @@ impl HostLine {
     }
 }
 
-/// The direct lines of one event. A coordinator has none.
+/// The orchestrator's direct delivery state for one event, by host. A coordinator has none.
 #[derive(Debug)]
 pub(super) struct DirectLines {
     target: MeshTimeUs,
@@ -184,7 +186,7 @@ impl DirectLines {
         let mut orders = Vec::new();
         for (host, line) in self.hosts.iter_mut().filter(|(_, line)| line.is_open()) {
             let is_confirmed = line.has_confirmed(self.decision);
-            if line.resend.admit(now, is_confirmed) {
+            if line.resend.take_if_due(now, is_confirmed) {
                 if !line.is_present {
                     let _span = event.event.id.span().entered();
                     debug!(%host, "host has not answered the roll call; sending again");
@@ -195,7 +197,9 @@ impl DirectLines {
         orders
     }
 
-    /// A go comes just before the target time, when hosts should not be busy repeating answers.
+    /// Returns the last stage for which an order lists an agent, and so asks for its answers again.
+    /// A go lists only unconfirmed agents, because hosts should not be busy repeating answers just
+    /// before the target time.
     fn listed_up_to(&self) -> Stage {
         if self.decision == Decision::Go {
             Stage::Selected
@@ -269,7 +273,8 @@ impl DirectLines {
         self.hosts.values().any(HostLine::is_open)
     }
 
-    /// Adds what the tree has not reported to its summary, whose outcomes must be sorted.
+    /// Adds the directly reported outcomes that are missing from the tree's `tally`. Its outcomes
+    /// must be sorted by agent.
     pub(super) fn complete(&self, tally: &mut Tally) {
         let mut added = Vec::new();
         for (agent, program) in self.hosts.values().flat_map(|line| &line.programs) {
@@ -277,7 +282,7 @@ impl DirectLines {
 
             let index = tally
                 .outcomes
-                .binary_search_by_key(agent, |known| known.agent)
+                .binary_search_by_key(agent, |from_tree| from_tree.agent)
                 .ok();
             let is_counted = index
                 .and_then(|index| tally.outcomes.get(index))
@@ -287,7 +292,9 @@ impl DirectLines {
             }
 
             match index.and_then(|index| tally.outcomes.get_mut(index)) {
-                Some(known) if certainty(known) < certainty(&outcome) => *known = outcome,
+                Some(from_tree) if certainty(from_tree) < certainty(&outcome) => {
+                    *from_tree = outcome
+                }
                 Some(_) => {}
                 None => added.push(outcome),
             }
@@ -326,7 +333,7 @@ impl Program {
     }
 }
 
-/// Orders two accounts of one agent by how much they know.
+/// Returns a sort key for two outcomes of one agent. The more informative outcome is greater.
 fn certainty(outcome: &AgentOutcome) -> (Stage, Option<bool>) {
     (
         outcome.stage,

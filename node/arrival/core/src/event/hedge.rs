@@ -70,7 +70,7 @@ pub fn hedge_plan(inputs: &HedgeInputs) -> HedgePlan {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HedgeBudget {
     saved_ppm: i64,
-    most_ppm: i64,
+    capacity_ppm: i64,
     opened: bool,
 }
 
@@ -80,15 +80,15 @@ impl HedgeBudget {
         let share = i64::try_from(enrolled)
             .unwrap_or(i64::MAX)
             .saturating_mul(i64::from(budget_ppm));
-        self.most_ppm = if share == 0 {
+        self.capacity_ppm = if share == 0 {
             0
         } else {
             share.saturating_mul(SAVED_RUNS).max(ONE_PPM)
         };
         self.saved_ppm = if self.opened {
-            self.saved_ppm.saturating_add(share).min(self.most_ppm)
+            self.saved_ppm.saturating_add(share).min(self.capacity_ppm)
         } else {
-            self.most_ppm
+            self.capacity_ppm
         };
         self.opened = true;
     }
@@ -99,11 +99,11 @@ impl HedgeBudget {
         let left = self.saved_ppm.saturating_sub(ONE_PPM);
         // Events may overlap. Enforce a per-event limit so that one event cannot consume the tokens
         // added by a later one.
-        let of_run = i64::try_from(so_far)
+        let event_cost_ppm = i64::try_from(so_far)
             .unwrap_or(i64::MAX)
             .saturating_add(1)
             .saturating_mul(ONE_PPM);
-        if left < 0 || of_run > self.most_ppm {
+        if left < 0 || event_cost_ppm > self.capacity_ppm {
             return false;
         }
         self.saved_ppm = left;

@@ -1,7 +1,7 @@
 //! Per-agent outcomes of an action: how far each agent got, and why it got no further.
 //!
-//! An outcome states only what the agent's host reported, or what its cluster lead did itself.
-//! Silence proves nothing, so it is always [`MissReason::NoAnswer`].
+//! An outcome states only what the agent's host reported, or what its cluster lead did itself. A
+//! missing report proves nothing, so it always gives [`MissReason::NoAnswer`].
 
 use std::fmt;
 

@@ -13,7 +13,7 @@ use mesh30k_ledger::types::{NodeId, Scope};
 use mesh30k_types::time::MeshTimeUs;
 use tracing::debug;
 
-use self::run::{ChildRun, EventRun};
+use self::run::{ChildRun, ParentRun};
 use super::aggregate::{AggregatedAck, Tally};
 use super::direct::DirectOrder;
 use super::hop_delays::HopDelays;
@@ -124,7 +124,7 @@ pub struct ParentMachine {
     scope: Scope,
     params: ArrivalParams,
     children: BTreeMap<Scope, Child>,
-    runs: BTreeMap<EventId, EventRun>,
+    runs: BTreeMap<EventId, ParentRun>,
     /// Recently ended events, so that a repeated message does not start one again.
     ended: VecDeque<EventId>,
     /// Send time of the last lead-time report. `has_updates` records whether a child has reported
@@ -201,7 +201,7 @@ impl ParentMachine {
 
         // In a wave cascade, the first event stops at the coordinators.
         if event.reach == Reach::Sectors && matches!(self.scope, Scope::Sector(_)) {
-            self.end(event.id);
+            self.mark_ended(event.id);
             let tally = self.confirm(now, enrolments);
             let aggregate =
                 AggregatedAck::confirming(event.id, self.scope, now, prepare_delay_us, tally);
@@ -210,7 +210,7 @@ impl ParentMachine {
             )))];
         }
 
-        let mut run = EventRun::new(self.scope, prepare, now);
+        let mut run = ParentRun::new(self.scope, prepare, now);
         let mut actions = Vec::new();
         for enrolment in enrolments
             .iter()
@@ -240,9 +240,10 @@ impl ParentMachine {
             }
             self.counters.refused = self.counters.refused.saturating_add(u64::from(refused));
 
-            // An action may come again, when this node's ledger has its agents.
+            // Do not mark an action as ended. It may be repeated once this node's ledger has its
+            // agents.
             if refused || !event.is_action() {
-                self.end(event.id);
+                self.mark_ended(event.id);
             }
 
             return vec![run.report(now, DueReport::Summary { revision: 0 }, true)];
@@ -284,8 +285,8 @@ impl ParentMachine {
             .collect()
     }
 
-    /// Handles a repeated event. Enrols the attached agents that this node's ledger did not have at
-    /// first.
+    /// Handles a repeated event. Enrols the attached agents that were missing from this node's
+    /// ledger when the event first arrived.
     fn enrol_late(
         &mut self,
         now: MeshTimeUs,
@@ -336,7 +337,8 @@ impl ParentMachine {
             return Vec::new();
         };
 
-        // A child that knows none of its agents has a lagging ledger, so this is not its last word.
+        // Ignore an empty summary if the event will be retransmitted. The child's ledger is lagging
+        // and does not list its agents yet.
         if child.will_retry() && aggregate.tally.sum(|counts| counts.enrolled) == 0 {
             return Vec::new();
         }
@@ -345,7 +347,7 @@ impl ParentMachine {
         if child
             .summary
             .as_ref()
-            .is_some_and(|known| known.revision >= revision)
+            .is_some_and(|stored| stored.revision >= revision)
         {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return Vec::new();
@@ -380,7 +382,7 @@ impl ParentMachine {
             || child
                 .progress
                 .as_ref()
-                .is_some_and(|known| order(known) >= order(&progress))
+                .is_some_and(|stored| order(stored) >= order(&progress))
         {
             self.counters.repeated = self.counters.repeated.saturating_add(1);
             return Vec::new();
@@ -415,7 +417,7 @@ impl ParentMachine {
         if let Some(run) = self.runs.get_mut(&event) {
             run.schedule.note_change();
         }
-        self.settle(now, event)
+        self.report_if_due(now, event)
     }
 
     /// Returns the messages that are due: reports, cancellations, retransmissions and the periodic
@@ -424,7 +426,7 @@ impl ParentMachine {
         let ids: Vec<EventId> = self.runs.keys().copied().collect();
         let mut actions: Vec<ParentAction> = ids
             .into_iter()
-            .flat_map(|id| self.settle(now, id))
+            .flat_map(|id| self.report_if_due(now, id))
             .collect();
         actions.extend(self.runs.values_mut().flat_map(|run| run.resend(now)));
 
@@ -440,7 +442,7 @@ impl ParentMachine {
 
     /// Returns the time at which to call [`Self::poll`] next.
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
-        let runs = self.runs.values().map(EventRun::next_wakeup);
+        let runs = self.runs.values().map(ParentRun::next_wakeup);
         runs.chain(self.next_report()).min()
     }
 
@@ -522,8 +524,8 @@ impl ParentMachine {
                 .children
                 .get(&enrolment.child)
                 .and_then(|child| child.report.as_ref());
-            let is_heard = report.is_some_and(|(at, _)| now.since_us(*at) <= REPORT_STALE_US);
-            let confirmed = if is_heard { enrolment.agents } else { [0; 6] };
+            let is_recent = report.is_some_and(|(at, _)| now.since_us(*at) <= REPORT_STALE_US);
+            let confirmed = if is_recent { enrolment.agents } else { [0; 6] };
             tally.merge(&Tally::confirmed(&enrolment.agents, &confirmed));
         }
         tally
@@ -531,7 +533,7 @@ impl ParentMachine {
 
     /// Checks the event's minimum, emits the report that is due, and forgets the event if it is
     /// over.
-    fn settle(&mut self, now: MeshTimeUs, id: EventId) -> Vec<ParentAction> {
+    fn report_if_due(&mut self, now: MeshTimeUs, id: EventId) -> Vec<ParentAction> {
         let Some(run) = self.runs.get_mut(&id) else {
             return Vec::new();
         };
@@ -540,7 +542,7 @@ impl ParentMachine {
         let is_over = run.schedule.is_over(now, &status);
         let mut actions = run.check_minimum(now, &status);
 
-        if let Some(report) = run.schedule.admit(now, &status) {
+        if let Some(report) = run.schedule.take_if_due(now, &status) {
             if matches!(report, DueReport::Summary { revision: 0 }) {
                 run.log_missing_summaries();
             }
@@ -549,12 +551,12 @@ impl ParentMachine {
 
         if is_over {
             self.runs.remove(&id);
-            self.end(id);
+            self.mark_ended(id);
         }
         actions
     }
 
-    fn end(&mut self, id: EventId) {
+    fn mark_ended(&mut self, id: EventId) {
         if self.ended.len() >= MAX_ENDED {
             self.ended.pop_front();
         }

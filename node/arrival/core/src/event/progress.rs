@@ -70,7 +70,7 @@ impl ProgressLimiter {
     }
 
     /// Returns true if `counts` should be reported now, and records them as sent.
-    pub(super) fn admit(&mut self, now: MeshTimeUs, counts: TrinaryCounts) -> bool {
+    pub(super) fn take_if_due(&mut self, now: MeshTimeUs, counts: TrinaryCounts) -> bool {
         let is_due = self.due(&counts).is_some_and(|due| due <= now);
         if is_due {
             self.next = now.plus_us(MIN_INTERVAL_US);

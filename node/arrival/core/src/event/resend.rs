@@ -50,7 +50,7 @@ impl ResendTimer {
     }
 
     /// Returns whether to retransmit now, and restarts the timer if it was due.
-    pub(super) fn admit(&mut self, now: MeshTimeUs, is_confirmed: bool) -> bool {
+    pub(super) fn take_if_due(&mut self, now: MeshTimeUs, is_confirmed: bool) -> bool {
         let is_due = self.due(is_confirmed).is_some_and(|due| due <= now);
         if is_due {
             self.last = now;
@@ -59,6 +59,7 @@ impl ResendTimer {
     }
 }
 
-/// A repeated event enrols further agents only this long after its first copy. Until then, the
-/// receiver's ledger may have lagged. Later agents were attached after the event was sent.
+/// A repeated event enrols further agents only this long after its first copy. This allows for a
+/// lagging ledger at the receiver. An agent that appears later was attached after the event was
+/// sent.
 pub(super) const LATE_ENROLMENT_US: i64 = 2_000_000;

@@ -21,7 +21,7 @@ const CORRECTION_INTERVAL_US: i64 = 250_000;
 /// Maximum time that each level reserves for its last correction to reach the level above.
 const MAX_END_MARGIN_US: i64 = 2_000_000;
 
-/// What a subtree knows about an event. This is much cheaper to compute than a [`Tally`].
+/// The status of an event in one subtree. This is much cheaper to compute than a [`Tally`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RunStatus {
     pub(super) counts: TrinaryCounts,
@@ -47,7 +47,7 @@ pub(super) enum DueReport {
 enum Change {
     Nothing,
     Minor,
-    News,
+    Major,
 }
 
 #[derive(Debug)]
@@ -92,7 +92,7 @@ impl ReportSchedule {
     }
 
     pub(super) const fn note_change(&mut self) {
-        self.change = Change::News;
+        self.change = Change::Major;
     }
 
     /// Notes a change that can wait for the next correction, or for the end of the event.
@@ -125,14 +125,14 @@ impl ReportSchedule {
     }
 
     /// Returns the report to send now, if any, and records it as sent.
-    pub(super) fn admit(&mut self, now: MeshTimeUs, status: &RunStatus) -> Option<DueReport> {
-        let has_come = |due: Option<MeshTimeUs>| due.is_some_and(|due| due <= now);
+    pub(super) fn take_if_due(&mut self, now: MeshTimeUs, status: &RunStatus) -> Option<DueReport> {
+        let is_due = |due: Option<MeshTimeUs>| due.is_some_and(|due| due <= now);
 
         // The first summary goes out when all agents have answered, or at the deadline. Later ones
         // are corrections, and need a change.
         let is_summary_due = if self.has_summary() {
             self.change != Change::Nothing
-                && (self.is_over(now, status) || has_come(self.correction_due()))
+                && (self.is_over(now, status) || is_due(self.correction_due()))
         } else {
             status.is_complete || status.is_closed || now >= self.deadline
         };
@@ -142,7 +142,7 @@ impl ReportSchedule {
             self.summaries = revision.saturating_add(1);
             DueReport::Summary { revision }
         } else if !self.has_summary()
-            && (self.progress.admit(now, status.counts) || has_come(self.readiness_due(status)))
+            && (self.progress.take_if_due(now, status.counts) || is_due(self.readiness_due(status)))
         {
             DueReport::Progress
         } else {
@@ -190,7 +190,7 @@ impl ReportSchedule {
     }
 
     fn correction_due(&self) -> Option<MeshTimeUs> {
-        (self.is_action && self.change == Change::News)
+        (self.is_action && self.change == Change::Major)
             .then(|| self.last_sent.plus_us(CORRECTION_INTERVAL_US))
     }
 

@@ -265,7 +265,7 @@ impl<H: Environment> HostedAgents<H> {
         self.run_due(now_us, false)
     }
 
-    fn run_due(&mut self, now_us: i64, accounts: bool) -> Vec<HostedAction> {
+    fn run_due(&mut self, now_us: i64, does_bookkeeping: bool) -> Vec<HostedAction> {
         let mut answers: BTreeMap<ClusterId, Vec<AgentAnswer>> = BTreeMap::new();
         let mut actions = Vec::new();
         loop {
@@ -273,7 +273,7 @@ impl<H: Environment> HostedAgents<H> {
             let release_us = self.releases.next_us();
 
             // Handle releases and other items in the order of their times.
-            if accounts
+            if does_bookkeeping
                 && release_us.is_some_and(|release| item_us.is_none_or(|item| release < item))
             {
                 let Some((at_us, key)) = self.releases.pop(now_us) else {
@@ -313,7 +313,7 @@ impl<H: Environment> HostedAgents<H> {
                     self.on_probe_done(now_us, (agent, cluster), seq, received, work);
                 }
                 Item::Step { step, as_of_us } => {
-                    actions.extend(self.take(as_of_us.unwrap_or(now_us), step))
+                    actions.extend(self.run_step(as_of_us.unwrap_or(now_us), step))
                 }
                 Item::Right {
                     key,
@@ -501,7 +501,7 @@ impl<H: Environment> HostedAgents<H> {
         );
     }
 
-    fn take(&mut self, now_us: i64, step: Step) -> Option<HostedAction> {
+    fn run_step(&mut self, now_us: i64, step: Step) -> Option<HostedAction> {
         match step {
             Step::Prepare {
                 key,

@@ -141,7 +141,7 @@ pub(super) enum Item {
 #[derive(Debug)]
 struct Entry {
     due_us: i64,
-    turn: u64,
+    sequence: u64,
     item: Item,
 }
 
@@ -162,7 +162,7 @@ impl PartialOrd for Entry {
 impl Ord for Entry {
     /// Orders entries so that a max-heap pops the earliest first. Ties keep their insertion order.
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.due_us, other.turn).cmp(&(self.due_us, self.turn))
+        (other.due_us, other.sequence).cmp(&(self.due_us, self.sequence))
     }
 }
 
@@ -170,7 +170,7 @@ impl Ord for Entry {
 #[derive(Debug, Default)]
 pub(super) struct DueQueue {
     heap: BinaryHeap<Entry>,
-    turn: u64,
+    sequence: u64,
 }
 
 impl DueQueue {
@@ -179,10 +179,10 @@ impl DueQueue {
         if self.heap.len() >= MAX_DUE {
             return false;
         }
-        self.turn = self.turn.wrapping_add(1);
+        self.sequence = self.sequence.wrapping_add(1);
         self.heap.push(Entry {
             due_us,
-            turn: self.turn,
+            sequence: self.sequence,
             item,
         });
         true

@@ -16,15 +16,15 @@ type Held = BTreeMap<(i64, u64), SlotKey>;
 #[derive(Debug, Default)]
 pub(super) struct Releases {
     held: Held,
-    gone: VecDeque<(i64, Held)>,
-    turn: u64,
+    released: VecDeque<(i64, Held)>,
+    sequence: u64,
 }
 
 impl Releases {
     /// Holds `key` until `due_us`.
     pub(super) fn hold(&mut self, due_us: i64, key: SlotKey) {
-        self.turn = self.turn.wrapping_add(1);
-        self.held.insert((due_us, self.turn), key);
+        self.sequence = self.sequence.wrapping_add(1);
+        self.held.insert((due_us, self.sequence), key);
     }
 
     /// Releases all results that are due at `now_us`.
@@ -32,13 +32,13 @@ impl Releases {
         let later = self.held.split_off(&(now_us.saturating_add(1), 0));
         let due = std::mem::replace(&mut self.held, later);
         if !due.is_empty() {
-            self.gone.push_back((now_us, due));
+            self.released.push_back((now_us, due));
         }
     }
 
     /// Returns the time of the next entry to process. Released results come before held ones.
     pub(super) fn next_us(&self) -> Option<i64> {
-        self.gone
+        self.released
             .front()
             .map(|(at_us, _)| *at_us)
             .or_else(|| self.next_held_us())
@@ -73,17 +73,17 @@ impl Releases {
 
     /// Pops the next result that is already released.
     pub(super) fn pop_released(&mut self) -> Option<(i64, SlotKey)> {
-        let (at_us, keys) = self.gone.front_mut()?;
-        let gone = keys.pop_first().map(|(_, key)| (*at_us, key));
+        let (at_us, keys) = self.released.front_mut()?;
+        let released = keys.pop_first().map(|(_, key)| (*at_us, key));
         if keys.is_empty() {
-            self.gone.pop_front();
+            self.released.pop_front();
         }
-        gone
+        released
     }
 
     /// Returns the number of results that are held or await bookkeeping.
     pub(super) fn len(&self) -> usize {
-        self.gone
+        self.released
             .iter()
             .map(|(_, keys)| keys.len())
             .fold(self.held.len(), usize::saturating_add)

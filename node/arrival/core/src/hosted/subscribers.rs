@@ -31,8 +31,8 @@ use super::rate_limit::HourlyLimit;
 use super::report::Report;
 use crate::event::{Event, EventId, Miss, MissReason};
 
-/// Programs are told to go this long before T. It exceeds the quiet period of another event, during
-/// which the host answers no poll.
+/// Programs are told to go this long before T. This is longer than the quiet period around another
+/// event's T, during which the host answers no poll.
 const GO_AHEAD_US: i64 = 300_000;
 /// An agent that wakes more than this long after T does not act.
 pub const LATE_MAX_US: i64 = 1_000_000;
@@ -125,7 +125,8 @@ impl Subscribers {
         let is_new = delivery.enrol(now.mesh, agent);
 
         let until_go_us = event.target.minus_us(GO_AHEAD_US).since_us(now.mesh);
-        // The node's previous process may have told the program to go.
+        // If the go time was before this node started, its previous process may have told the
+        // program to go.
         if is_new
             && now.monotonic_us.saturating_add_signed(until_go_us) <= self.started_monotonic_us
         {
@@ -146,8 +147,8 @@ impl Subscribers {
         }
     }
 
-    /// Says whether the host knows mesh time. Until it does, as after a restart, no agent prepares.
-    /// Call it before each [`Self::poll`].
+    /// Sets whether the host knows mesh time. No agent prepares until it does, for example just
+    /// after a restart. Call this before each [`Self::poll`].
     pub fn set_has_mesh_time(&mut self, has_mesh_time: bool) {
         for delivery in self.deliveries.values_mut() {
             delivery.has_mesh_time = has_mesh_time;

@@ -18,15 +18,15 @@ const COMPLAINT_MS: u64 = 3 * CHECK_INTERVAL_MS;
 pub(crate) struct ComplaintTally {
     /// Maps each accused to its accusers' complaints and their arrival times.
     live: BTreeMap<NodeId, BTreeMap<NodeId, (TimeMs, SignedComplaint)>>,
-    /// The time at which each validator last had enough complaints.
+    /// When the complaints about each validator last reached the threshold for a suspension.
     upheld_at: BTreeMap<NodeId, TimeMs>,
 }
 
 impl ComplaintTally {
     /// Records a complaint that `from` has sent, if it is valid.
     ///
-    /// A validator whose clock is wrong sees every block as mistimed, so its complaints are
-    /// ignored. So are those that were under way when the accused was suspended.
+    /// Ignores a complaint from a validator whose clock is wrong, because it sees every block as
+    /// mistimed. Also ignores complaints that were in flight when the accused was suspended.
     pub(crate) fn add(
         &mut self,
         now: TimeMs,

@@ -305,7 +305,7 @@ fn validator_that_catches_up_does_not_complain() {
 fn desertion_must_last_without_interruption() {
     let mut detector = CensorshipDetector::default();
     assert_eq!(
-        (0..20).find(|check| detector.stays_deserted(*check != 4)),
+        (0..20).find(|check| detector.record_desertion(*check != 4)),
         Some(11)
     );
 }

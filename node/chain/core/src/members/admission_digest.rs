@@ -1,9 +1,9 @@
 //! A hash of the records that decide who is, or can become, a member or an operator of a private
 //! mesh.
 //!
-//! An invitation token carries it, so that a new member can check a snapshot while no operator is
-//! online. That member first undoes its own admission. The hash stays the same when a temporary
-//! member joins and leaves again.
+//! An invitation token carries the hash, so that a new member can check a snapshot while no
+//! operator is online. The new member first undoes its own admission in a copy of the state. The
+//! hash stays the same when a temporary member joins and leaves again.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{decode, encode};
@@ -14,8 +14,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{ChangeSet, MemoryState, StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash};
 
-// Key prefixes of the ledger. Its list queries stop at a limit, behind which a forged state could
-// hide a record.
+// Key prefixes of the ledger state. This module scans them directly, because the ledger's list
+// queries have a result limit, and a forged state could hide a record beyond it.
 const MEMBERS: &[u8] = b"tm";
 const NODES: &[u8] = b"tn";
 const NODE_OF_ACCOUNT: &[u8] = b"to";
@@ -123,7 +123,8 @@ pub fn undo_admission(
     Ok(())
 }
 
-/// An account stores its keys only from its first transaction on. Until then, its id is their hash.
+/// Returns the hash of the account's key policy. An account stores its policy only from its first
+/// transaction on. Until then, the account id is that hash.
 fn hash_of_keys(state: &dyn StateRead, account: AccountId) -> Result<AccountId, StateError> {
     let policy = query::account(state, &account)?.and_then(|record| record.policy);
     Ok(policy.map_or(account, |policy| policy.account()))

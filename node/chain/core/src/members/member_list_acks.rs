@@ -36,7 +36,7 @@ impl MemberListAcks {
         }
     }
 
-    /// Returns those of `members` that have not been seen to have exactly that list.
+    /// Returns the nodes in `members` that have not acknowledged exactly this member list.
     pub fn missing(&self, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let is_observed = *members == self.members;
         members

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::{Height, MemberName, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Follows the member list, and the blocks that the other members report.
+/// Tracks removals from the member list until every remaining member has reported a block that
+/// contains them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingRemovals {
     /// The other members, and the block at which this node first saw that list.
@@ -23,7 +24,7 @@ pub struct PendingRemovals {
 impl PendingRemovals {
     /// Records the other members at this node's block `height`.
     pub fn observe(&mut self, members: BTreeMap<NodeId, MemberName>, height: Height) {
-        // A ledger that is being fetched again lacks members that were never removed.
+        // While the ledger is being synced again, it lacks members that were never removed.
         if height < self.since || members == self.members {
             return;
         }

@@ -7,11 +7,11 @@ use mesh30k_ledger::execute::Urgency;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, TimeMs, TxId, Uftns};
 
-use super::Turn;
+use super::QueuePosition;
 
 /// A pending transaction.
 #[derive(Clone, Debug)]
-pub(super) struct Waiting {
+pub(super) struct PoolEntry {
     pub(super) id: TxId,
     pub(super) signed: SignedTransaction,
     pub(super) since: TimeMs,
@@ -41,14 +41,14 @@ pub(super) struct Priority {
 #[derive(Debug)]
 pub(super) struct AccountQueue {
     /// The account's position in the round-robin queue.
-    pub(super) turn: Option<Turn>,
+    pub(super) turn: Option<QueuePosition>,
     /// The account's next nonce. Lower nonces are already consumed.
     next: u64,
     /// The first nonce at or after `next` that is not in the queue.
     missing: u64,
     /// Whether the ledger lets the account skip nonces, as it does for freezes and thaws.
     may_skip: bool,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PoolEntry>,
 }
 
 impl AccountQueue {
@@ -62,7 +62,7 @@ impl AccountQueue {
         }
     }
 
-    pub(super) const fn waiting(&self) -> &BTreeMap<u64, Waiting> {
+    pub(super) const fn waiting(&self) -> &BTreeMap<u64, PoolEntry> {
         &self.waiting
     }
 
@@ -107,12 +107,12 @@ impl AccountQueue {
         Some(self.priority(*nonce, last.urgency, last.bid_uftns))
     }
 
-    pub(super) fn insert(&mut self, nonce: u64, waiting: Waiting) {
+    pub(super) fn insert(&mut self, nonce: u64, waiting: PoolEntry) {
         self.waiting.insert(nonce, waiting);
         self.find_nonce_gap();
     }
 
-    pub(super) fn remove(&mut self, nonce: u64) -> Option<Waiting> {
+    pub(super) fn remove(&mut self, nonce: u64) -> Option<PoolEntry> {
         if (self.next..self.missing).contains(&nonce) {
             self.missing = nonce;
         }
@@ -120,7 +120,7 @@ impl AccountQueue {
     }
 
     /// Advances the next nonce to `next`, and removes and returns the transactions below it.
-    pub(super) fn advance(&mut self, next: u64) -> BTreeMap<u64, Waiting> {
+    pub(super) fn advance(&mut self, next: u64) -> BTreeMap<u64, PoolEntry> {
         self.next = self.next.max(next);
         self.missing = self.missing.max(next);
         self.find_nonce_gap();

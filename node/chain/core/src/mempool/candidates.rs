@@ -32,13 +32,13 @@ impl Mempool {
         let mut served = Vec::new();
         let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
         let may_offer =
-            |own: &AccountQueue, nonce: u64| !is_frozen || own.first_exempt(nonce).is_some();
+            |queue: &AccountQueue, nonce: u64| !is_frozen || queue.first_exempt(nonce).is_some();
 
         // Filter first, so that a pool of frozen transactions causes no reads of the state.
         let is_eligible = |account: &&AccountId| {
             self.accounts
                 .get(*account)
-                .is_some_and(|own| account.scope().is_none() && may_offer(own, 0))
+                .is_some_and(|queue| account.scope().is_none() && may_offer(queue, 0))
         };
         let mut turns = self.turns.values().filter(is_eligible);
 
@@ -52,11 +52,11 @@ impl Mempool {
                 break;
             };
 
-            let own = self
+            let queue = self
                 .accounts
                 .get(account)
-                .filter(|own| may_offer(own, nonce));
-            if let Some(signed) = own.and_then(|own| own.get(nonce)) {
+                .filter(|queue| may_offer(queue, nonce));
+            if let Some(signed) = queue.and_then(|queue| queue.get(nonce)) {
                 chosen.push(signed.clone());
                 queues.push_back((account, nonce.saturating_add(1)));
             }

@@ -16,9 +16,10 @@ use crate::share::Share;
 pub(crate) const RATE_KB_PER_S: u64 = 16;
 const BURST_BYTES: u64 = 32_000_000;
 
-/// The recent use of each share. All times are monotonic.
+/// One leaky bucket per [`Share`]. All times are monotonic.
 #[derive(Debug, Default)]
 pub struct MemberRates {
+    /// When each bucket will have drained completely.
     empty_at: BTreeMap<Share, TimeMs>,
     /// The result of the last scan of the state.
     pub quota: StateQuota,

@@ -24,8 +24,9 @@ impl RebroadcastTimer {
         !self.is_backing_off(tip) || now >= self.next_at
     }
 
-    /// Returns whether the chain seems stalled. The last leader is then useless, and the next
-    /// rebroadcast is far off, so a new transaction should go to all validators.
+    /// Returns whether the backoff has started, which suggests that the chain is stalled. A new
+    /// transaction should then go to all validators, because the last known leader may be gone and
+    /// the next rebroadcast is far off.
     pub fn is_backing_off(&self, tip: Height) -> bool {
         tip == self.tip && self.sent >= PROMPT_REBROADCASTS
     }

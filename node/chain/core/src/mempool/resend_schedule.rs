@@ -71,14 +71,15 @@ impl<K: Copy + Ord, H: Copy + Eq> ResendSchedule<K, H> {
         });
     }
 
-    /// Forgets the transactions for which `is_pending` returns `false`. If the first of the
-    /// connected `hubs` did not deliver one of them, prefers the hub that did.
+    /// Forgets the transactions for which `is_pending` returns `false`. If one of them became final
+    /// only after a resend to another of the connected `hubs`, that hub becomes the preferred one.
     pub fn retain(&mut self, hubs: Vec<H>, is_pending: impl Fn(&K) -> bool) {
         let hubs = self.order(hubs);
         self.pending.retain(|key, pending| {
             let stays = is_pending(key);
-            // The first resend went to the second hub, and the next one added the rest. Later ones
-            // went to validators.
+            // Guess the delivering hub from the number of resends: the first goes to the second
+            // hub, and the second to all hubs. Later resends also go to validators, so they
+            // identify no hub.
             if !stays && matches!(pending.resends, 1 | 2) && pending.hub.as_ref() == hubs.first() {
                 self.preferred = hubs
                     .get(pending.resends as usize)
@@ -92,8 +93,8 @@ impl<K: Copy + Ord, H: Copy + Eq> ResendSchedule<K, H> {
     /// Returns up to `limit` transactions to send again now.
     ///
     /// Validators are not tried while the chain `is_stalled`, because all nodes would connect to
-    /// them when they are weakest. When a stall ends, everything is due, because the hubs may have
-    /// restarted.
+    /// them while they are already overloaded or failing. When a stall ends, every transaction is
+    /// due, because the hubs may have restarted.
     pub fn due(&mut self, now: TimeMs, is_stalled: bool, limit: usize) -> Vec<(Recipients, K)> {
         if std::mem::replace(&mut self.was_stalled, is_stalled) && !is_stalled {
             for pending in self.pending.values_mut() {

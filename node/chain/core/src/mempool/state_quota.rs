@@ -4,10 +4,10 @@
 //! has created. It needs nothing but the state, so the result is the same after a restart or a
 //! snapshot, and deleted records do not count.
 //!
-//! An account does not name its creator, so plain members cannot create one. Only members can
-//! spend, so no useful payment needs that. The records that the scan leaves out are limited per
-//! counted record, per account or per member, or need an operator, an elected role or a validator's
-//! key.
+//! An account record does not name its creator, so it cannot be charged to a quota. Plain members
+//! therefore cannot create accounts. This blocks no useful payment, because only members can spend.
+//! The other records that the scan leaves out are limited per counted record, per account or per
+//! member, or need an operator, an elected role or a validator's key.
 
 use std::collections::BTreeMap;
 
@@ -20,16 +20,17 @@ use mesh30k_ledger::types::AccountId;
 use crate::mempool::{Mempool, MempoolError};
 use crate::share::{Share, Shares};
 
-/// The size of one share's records from which it cannot add more.
+/// Maximum total size of one share's records. At this size, the share cannot add more.
 pub const STATE_SHARE_BYTES: u64 = 64 << 20;
-/// The number of one share's open proposals from which it cannot open more. The ledger lets plain
-/// members propose only while fewer than 100 are open.
+/// Maximum number of open proposals per share. The ledger lets plain members propose only while
+/// fewer than 100 are open in total.
 pub(crate) const OPEN_PROPOSALS_MAX: usize = 32;
-/// Maximum number of one share's proposals in the mempool. It bounds by how much they can exceed
-/// the limit above.
+/// Maximum number of one share's proposals in the mempool. It bounds by how much a share can exceed
+/// [`OPEN_PROPOSALS_MAX`].
 const PENDING_PROPOSALS_MAX: usize = 4;
 
-/// What the state says about a plain member's transaction. It is read before the mempool is locked.
+/// The ledger data needed to check a plain member's transaction against its quota. It is read
+/// before the mempool is locked.
 #[derive(Debug)]
 pub struct Claim {
     pub share: Share,
@@ -63,8 +64,7 @@ impl Claim {
 
     fn count_proposals(&mut self, state: &dyn StateRead) -> Result<(), StateError> {
         let members = query::members(state)?;
-        // Looking up the departed would take too long here, so every former member counts as
-        // temporary.
+        // Looking up former members would take too long here, so each of them counts as temporary.
         let is_own = |account: AccountId| match self.share {
             Share::Member(own) => account == own,
             Share::Temporary | Share::Strangers => members
@@ -150,8 +150,8 @@ impl StateQuota {
     }
 }
 
-/// Returns whether `op` can create a [`query::CreatedRecord`]. Votes go on, because the proposals
-/// limit them.
+/// Returns whether `op` can create a [`query::CreatedRecord`]. Votes are exempt from the quota,
+/// because the number of proposals limits them.
 const fn adds_records(op: &Operation) -> bool {
     matches!(
         op,

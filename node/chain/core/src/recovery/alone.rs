@@ -72,9 +72,9 @@ pub fn is_sole_authority(
 /// Starts a new round, with `me` as the only validator. `key` is the node's validator key, and
 /// `account_key` signs the recovery. The global Raft group must not be running.
 ///
-/// The blocks in a validator's Raft log become final first, because they may be final on other
-/// nodes. They are returned. Their votes bypass the sign log. This is safe, because the single
-/// write that stores them also ends their round. Blocks from the future are left out, and so is a
+/// First finalises and returns the blocks in a validator's Raft log, because they may be final on
+/// other nodes. The votes for these blocks bypass the sign log. This is safe, because the write
+/// that stores them also ends their round. Blocks with a future timestamp are left out, and so is a
 /// block that ends the epoch.
 pub fn recover_alone(
     store: &LedgerStore,
@@ -96,13 +96,13 @@ pub fn recover_alone(
     {
         let group = GroupId::global(query::epoch(store)?.0, tip.round.0);
         let log = store.raft_log(group).map_err(StatementError::from)?;
-        retain(&mut state, unfinal(store, &log, me, now, Height(0))?, key)?
+        certify_ordered_blocks(&mut state, unfinal(store, &log, me, now, Height(0))?, key)?
     } else {
         Vec::new()
     };
     let results = retained
         .iter()
-        .map(|kept| BlockResult::of(&kept.stored.certificate))
+        .map(|finalized| BlockResult::of(&finalized.stored.certificate))
         .collect();
 
     // A retained block may have taken the signer's authority, so check the state after those blocks
@@ -192,7 +192,7 @@ fn sign_restart(
 /// Stops before the last block of the epoch. A member that had that block would verify the recovery
 /// against the next validators, and could never apply it. Without the block, that member sees a
 /// fork and changes its branch.
-fn retain(
+fn certify_ordered_blocks(
     state: &mut Overlay<LedgerStore>,
     ordered: Vec<(Block, Vote)>,
     key: &SecretKey,
@@ -231,11 +231,11 @@ fn retain(
     Ok(retained)
 }
 
-pub(super) fn final_block(kept: &Finalized) -> FinalBlock<'_> {
+pub(super) fn final_block(finalized: &Finalized) -> FinalBlock<'_> {
     FinalBlock {
-        stored: &kept.stored,
-        changes: &kept.changes,
-        transactions: &kept.transactions,
+        stored: &finalized.stored,
+        changes: &finalized.changes,
+        transactions: &finalized.transactions,
         position: None,
     }
 }
@@ -351,7 +351,12 @@ mod tests {
         assert_eq!(query::epoch(&ahead).unwrap(), Epoch(1));
 
         let mut state = Overlay::new(store);
-        assert_eq!(retain(&mut state, ordered, &key(2)).unwrap().len(), 2);
+        assert_eq!(
+            certify_ordered_blocks(&mut state, ordered, &key(2))
+                .unwrap()
+                .len(),
+            2
+        );
         assert_eq!(query::epoch(&state).unwrap(), Epoch(0));
     }
 }

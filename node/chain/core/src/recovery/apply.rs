@@ -75,10 +75,10 @@ impl SignedRestart {
 
         for (block, _) in command.lacking((tip.height, tip.block))? {
             let height = block.header.height;
-            let done = execute(&state, &block)
+            let execution = execute(&state, &block)
                 .map_err(|source| ApplyRestartError::Unexecutable { height, source })?;
-            commitment = Some(done.commitment);
-            state.push(Arc::new(done.changes));
+            commitment = Some(execution.commitment);
+            state.push(Arc::new(execution.changes));
         }
 
         let built = commitment
@@ -119,8 +119,8 @@ pub fn apply_restart(
     now: TimeMs,
 ) -> Result<FinalTip, ApplyRestartError> {
     if store.last_restart()?.as_ref() != Some(signed) {
-        for kept in rehearse(store, signed, halted, now, Signatures::Required)? {
-            store.commit(&final_block(&kept))?;
+        for finalized in dry_run(store, signed, halted, now, Signatures::Required)? {
+            store.commit(&final_block(&finalized))?;
         }
         let order = &signed.command;
         let changes = restart(store, order.epoch, order.round, &order.validators)?;
@@ -136,7 +136,7 @@ pub fn check_restart(
     halted: Option<HaltCause>,
     now: TimeMs,
 ) -> Result<(), ApplyRestartError> {
-    rehearse(store, unsigned, halted, now, Signatures::Pending).map(drop)
+    dry_run(store, unsigned, halted, now, Signatures::Pending).map(drop)
 }
 
 #[derive(Clone, Copy)]
@@ -156,7 +156,7 @@ fn tip_of(store: &LedgerStore) -> Result<FinalTip, ApplyRestartError> {
 }
 
 /// Validates a command, and executes the blocks that it makes final in memory.
-fn rehearse(
+fn dry_run(
     store: &LedgerStore,
     signed: &SignedRestart,
     halted: Option<HaltCause>,
@@ -179,7 +179,7 @@ fn rehearse(
         now,
     };
 
-    let kept = match signatures {
+    let retained = match signatures {
         Signatures::Required => signed.check(&node)?,
         Signatures::Pending => signed.check_content(&node)?,
     };
@@ -191,7 +191,7 @@ fn rehearse(
 
     let mut state = Overlay::new(store.clone());
     let mut executed = Vec::new();
-    for (block, certificate) in kept
+    for (block, certificate) in retained
         .into_iter()
         .filter(|(block, _)| block.header.height > tip.height)
     {

@@ -14,9 +14,9 @@ use mesh30k_ledger::types::{BlockId, Hash, Height, NodeId, Round};
 use mesh30k_ledger::validator_set_change::{RestartTerms, ValidatorSetChange};
 use serde::{Deserialize, Serialize};
 
-/// Returns whether the current validators have certified another block in place of this node's
-/// `own`. An earlier round does not count: its validators may be replaced, or a recovery has already
-/// chosen between its branches.
+/// Returns whether `theirs` proves that the current validators certified a different block at the
+/// height of this node's certificate `own`. A certificate from an earlier round does not count: its
+/// validators may have been replaced, or a recovery has already chosen between its branches.
 pub fn proves_fork(current: &Authority, own: &Certificate, theirs: &Certificate) -> bool {
     theirs.height == own.height
         && theirs.block != own.block
@@ -121,7 +121,8 @@ impl Branch {
         self.0.iter().find(|point| point.round > round)
     }
 
-    /// Returns whether the recovery that ends `round` names this block. It names none before its base.
+    /// Returns whether the recovery that ends `round` lists this block as kept. Returns `false` for
+    /// blocks before the recovery's base.
     pub fn keeps(&self, round: Round, block: BlockId) -> bool {
         self.end_of(round)
             .is_some_and(|end| end.kept.contains(&block))
@@ -139,7 +140,7 @@ impl Branch {
     }
 }
 
-/// What a node says about its own chain. It carries no proof.
+/// A node's unverified report of its own branch and last block.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct BranchStatus {
     /// The [id](Branch::id) of the branch that the node follows.

@@ -75,11 +75,11 @@ impl ValidatorSetProof {
     /// Only the changes in this proof need to be in memory, regardless of the length of the chain's
     /// history.
     pub fn verify(&self, mut authority: Authority) -> Result<Authority, ValidatorSetProofError> {
-        let known = authority.place();
+        let trusted_place = authority.place();
         let ahead = self
             .validator_set_changes
             .iter()
-            .skip_while(|handover| handover.leads_to() <= known);
+            .skip_while(|handover| handover.leads_to() <= trusted_place);
         for (number, handover) in (1..).zip(ahead) {
             authority
                 .pass(handover)
@@ -100,15 +100,16 @@ impl ValidatorSetProof {
     /// Returns the last block on `branch` whose existence the proof shows, starting from the
     /// validator set `authority`.
     pub fn proven_height(&self, authority: Authority, branch: &Branch) -> Option<Height> {
-        let known = authority.place();
+        let trusted_place = authority.place();
         self.verify(authority).ok()?;
         let mut height = None;
         for change in self
             .validator_set_changes
             .iter()
-            .skip_while(|change| change.leads_to() <= known)
+            .skip_while(|change| change.leads_to() <= trusted_place)
         {
-            // Any former member can sign a recovery, and then certify any height.
+            // Trust no height after a recovery from another branch. Any former member can sign a
+            // recovery, and then certify any height.
             if !branch.admits(change) {
                 return change.restart_terms().map(|terms| terms.base.height);
             }
@@ -197,14 +198,14 @@ impl RecoveryFollower {
     /// Returns a [`ValidatorSetProofError`] and leaves the follower unchanged.
     pub fn on_proof(
         &mut self,
-        shown: &ValidatorSetProof,
+        proof: &ValidatorSetProof,
         authority: Authority,
         tip: &FinalTip,
         place: (Epoch, Round),
     ) -> Result<bool, ValidatorSetProofError> {
         let voters = authority.validators().clone();
-        shown.verify(authority)?;
-        let next = shown
+        proof.verify(authority)?;
+        let next = proof
             .in_use()
             .iter()
             .find(|handover| handover.leads_to() > place);

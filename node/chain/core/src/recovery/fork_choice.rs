@@ -1,8 +1,8 @@
 //! The fork choice rule of a private mesh.
 //!
-//! A node follows a recovery by itself if a current operator signed or follows it, and if it keeps
-//! every block that this node or another member has. If such a recovery drops a block, the node
-//! stops and asks its owner. Any other recovery causes only a warning. A node therefore never
+//! A node follows a recovery automatically if a current operator signed or follows it, and if it
+//! keeps every block that this node or another member has. If such a recovery drops a block, the
+//! node stops and asks its owner. Any other recovery causes only a warning. A node therefore never
 //! undoes a final block without its owner's consent.
 //!
 //! A new member has no blocks to lose. It follows the branch that its invitation names.
@@ -28,13 +28,13 @@ pub struct InvitedBranch {
 pub struct PeerBranch {
     /// The verified recoveries.
     pub branch: Branch,
-    /// What the peer says about its chain.
+    /// The peer's unverified report of its chain.
     pub status: BranchStatus,
     /// Whether the peer is a confirmed operator on this node's ledger, or an operator in a newer
     /// invitation token.
     pub is_operator: bool,
-    /// Whether the branch was verified from this node's current validators. Former ones could forge
-    /// a base block.
+    /// Whether the branch was verified starting from this node's current validators. Former
+    /// validators could forge a base block.
     pub extends_own_chain: bool,
 }
 
@@ -54,21 +54,22 @@ pub enum ForkVerdict {
     Unauthorised,
 }
 
-/// What a node knows when it compares branches.
+/// The local inputs to the fork choice rule.
 #[derive(Clone, Copy, Debug)]
 pub struct ForkChoice<'a> {
     /// The branch that the node follows.
     pub own: &'a Branch,
-    /// Its last final block.
+    /// The node's last final block.
     pub tip: &'a Tip,
-    /// Whether it has halted. Its blocks may then not lead to the base block of a recovery.
+    /// Whether the node has halted. Its blocks may then not be ancestors of a recovery's base
+    /// block.
     pub is_halted: bool,
-    /// The operator keys after that block, without those that a newer token or an abandoned ledger
-    /// does not confirm.
+    /// The operator keys at `tip`, except those that a newer invitation token or an abandoned
+    /// ledger does not confirm.
     pub operators: &'a [PublicKey],
-    /// The recoveries against which the node's owner has decided.
+    /// The hashes of the recoveries that the node's owner has rejected.
     pub rejected: &'a [Hash],
-    /// The inviter's chain. It binds the node until the node has caught up with it.
+    /// The inviter's chain. The node must follow it until it has reached the inviter's height.
     pub invited: Option<InvitedBranch>,
     /// The branches of all members that have answered.
     pub members: &'a [PeerBranch],
@@ -115,7 +116,8 @@ impl ForkChoice<'_> {
             return ForkVerdict::Stop(next.recovery);
         }
 
-        // A node that was away for long may have missed several recoveries.
+        // A node that was offline for long may have missed several recoveries. Follow all that pass
+        // the same checks.
         let missed = peer
             .branch
             .0

@@ -53,9 +53,9 @@ pub enum StatementError {
 
 /// Fails if [`make_statement`] would refuse. Changes nothing.
 ///
-/// A statement must show every block that its validator may have helped to make final. A fenced
-/// validator has lost its Raft log, so it qualifies only once its final blocks reach the last vote
-/// in its sign log. Its statement then lacks no vote.
+/// A statement must list every block that its validator may have helped to finalise. A fenced
+/// validator has lost its Raft log, so it may make a statement only once its final blocks reach the
+/// last vote in its sign log.
 pub fn check_statement<F: SignFile>(
     store: &LedgerStore,
     log: &RaftLog,
@@ -88,15 +88,15 @@ pub fn make_statement<F: SignFile>(
 ) -> Result<SignedStatement, StatementError> {
     let epoch = query::epoch(store)?;
     let round = query::tip(store)?.round;
-    let last = VoteKey {
+    let closing_key = VoteKey {
         phase: Phase::First,
         epoch,
         round,
         height: END_OF_ROUND,
     };
-    if let Some(made) = current_statement(store)? {
-        sign_log.record(last, made.statement.signing_hash())?;
-        return Ok(made);
+    if let Some(existing) = current_statement(store)? {
+        sign_log.record(closing_key, existing.statement.signing_hash())?;
+        return Ok(existing);
     }
 
     let context = query::context(store)?;
@@ -123,15 +123,15 @@ pub fn make_statement<F: SignFile>(
         statement,
     };
     store.store_statement(&signed)?;
-    sign_log.record(last, hash)?;
+    sign_log.record(closing_key, hash)?;
     Ok(signed)
 }
 
 /// Returns the statement that this validator has made in the current round.
 fn current_statement(store: &LedgerStore) -> Result<Option<SignedStatement>, StatementError> {
     let place = (query::epoch(store)?, query::tip(store)?.round);
-    let made = store.statement()?;
-    Ok(made.filter(|made| (made.statement.epoch, made.statement.round) == place))
+    let existing = store.statement()?;
+    Ok(existing.filter(|existing| (existing.statement.epoch, existing.statement.round) == place))
 }
 
 /// The content of a statement, before anything is signed.
@@ -148,7 +148,7 @@ fn draft<F: SignFile>(
     now: TimeMs,
 ) -> Result<Draft, StatementError> {
     let tip = query::tip(store)?;
-    let here = VoteKey {
+    let tip_key = VoteKey {
         phase: Phase::First,
         epoch: query::epoch(store)?,
         round: tip.round,
@@ -156,9 +156,9 @@ fn draft<F: SignFile>(
     };
     let voted = sign_log.last(Phase::First);
 
-    // No other statement could replace that of the only validator. A node that has its lost blocks
-    // asks its owner.
-    if voted > Some(here) && store.fence()?.is_some() && query::validator_set(store)?.len() > 1 {
+    // The only validator is exempt, because no other validator could make a statement instead. A
+    // node that still has the lost blocks will see a fork and ask its owner.
+    if voted > Some(tip_key) && store.fence()?.is_some() && query::validator_set(store)?.len() > 1 {
         return Err(StatementError::LostBlocks { height: tip.height });
     }
     let (last_final, _) = store
@@ -166,19 +166,20 @@ fn draft<F: SignFile>(
         .ok_or(StatementError::NothingFinal)?;
 
     let voted_height = voted
-        .filter(|voted| (voted.epoch, voted.round) == (here.epoch, here.round))
+        .filter(|voted| (voted.epoch, voted.round) == (tip_key.epoch, tip_key.round))
         .map_or(Height(0), |voted| voted.height);
     let votes = unfinal(store, log, me, now, voted_height)?;
     for (_, vote) in &votes {
         sign_log.check(VoteKey::of(vote), vote.signing_hash())?;
     }
 
-    // A power loss can leave a closed round without the stored statement, which is then made again.
+    // After a power loss, the sign log may have closed the round although the statement was not
+    // stored. Allow the statement to be made again in that case.
     if voted_height != END_OF_ROUND {
         sign_log.check(
             VoteKey {
                 height: END_OF_ROUND,
-                ..here
+                ..tip_key
             },
             Hash::ZERO,
         )?;
@@ -187,7 +188,7 @@ fn draft<F: SignFile>(
 }
 
 /// Executes the non-final blocks in the Raft log. Returns each block with an unsigned vote for its
-/// result. A block that the agreement has put in place of the log's comes first.
+/// result. If the agreement has replaced a block from the log, the replacement is tried first.
 ///
 /// Stops before the first block from the future, unless this validator has already `voted` at its
 /// height or above.
@@ -204,7 +205,7 @@ pub(super) fn unfinal(
         .map_or(0, |at| at.index.saturating_add(1));
 
     let mut overlay = Overlay::new(store.clone());
-    let mut found = Vec::new();
+    let mut votes = Vec::new();
     let logged = log
         .entries_from(from)?
         .into_iter()
@@ -242,10 +243,10 @@ pub(super) fn unfinal(
             lock: None,
             validator: me,
         };
-        found.push((block, vote));
-        if found.len() == MAX_UNFINAL {
+        votes.push((block, vote));
+        if votes.len() == MAX_UNFINAL {
             break;
         }
     }
-    Ok(found)
+    Ok(votes)
 }

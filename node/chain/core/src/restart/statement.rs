@@ -56,25 +56,30 @@ impl Statement {
 impl SignedStatement {
     /// Returns whether a member of `validators` signed this statement and all votes in it.
     pub fn is_signed_in(&self, validators: &ValidatorSet) -> bool {
-        let said = &self.statement;
-        let Some(seat) = validators.get(said.node) else {
+        let statement = &self.statement;
+        let Some(seat) = validators.get(statement.node) else {
             return false;
         };
 
-        verify(&seat.key, said.signing_hash().as_bytes(), &self.signature)
-            && said.tail.len() <= MAX_UNFINAL
-            && said.tail.iter().all(|one| {
-                self.is_own_vote(&one.vote, &one.block) && one.vote.is_signed_by(&seat.key)
+        verify(
+            &seat.key,
+            statement.signing_hash().as_bytes(),
+            &self.signature,
+        ) && statement.tail.len() <= MAX_UNFINAL
+            && statement.tail.iter().all(|tail_block| {
+                self.is_own_vote(&tail_block.vote, &tail_block.block)
+                    && tail_block.vote.is_signed_by(&seat.key)
             })
     }
 
     /// Returns whether `signed` is a vote for `block` by this statement's validator, in its round.
     fn is_own_vote(&self, signed: &SignedVote, block: &Block) -> bool {
-        let said = &self.statement;
+        let statement = &self.statement;
         let vote = &signed.vote;
         let header = &block.header;
-        (vote.phase, vote.validator) == (Phase::First, said.node)
-            && (vote.context, vote.epoch, vote.round) == (said.context, said.epoch, said.round)
+        (vote.phase, vote.validator) == (Phase::First, statement.node)
+            && (vote.context, vote.epoch, vote.round)
+                == (statement.context, statement.epoch, statement.round)
             && (vote.height, vote.block, vote.parent) == (header.height, block.id(), header.parent)
     }
 }

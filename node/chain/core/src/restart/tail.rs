@@ -44,11 +44,12 @@ pub(super) fn kept(
                 .push(*vote);
         }
 
-        // A result may have been certified if the votes against it leave enough for a quorum.
-        let mut possible = votes
-            .into_iter()
-            .filter(|(_, own)| voters.saturating_sub(cast.len() - own.len()) >= quorum);
-        let Some(((id, _), own)) = possible.next() else {
+        // A result may have been certified if the validators that did not vote against it could
+        // form a quorum.
+        let mut possible = votes.into_iter().filter(|(_, supporting)| {
+            voters.saturating_sub(cast.len() - supporting.len()) >= quorum
+        });
+        let Some(((id, _), supporting)) = possible.next() else {
             return Ok(kept);
         };
         let block = find_block(statements, height, id).ok_or(height)?;
@@ -58,7 +59,7 @@ pub(super) fn kept(
 
         kept.push((
             block.clone(),
-            Certificate::assemble(&own).map_err(|_| height)?,
+            Certificate::assemble(&supporting).map_err(|_| height)?,
         ));
         height = height.next();
         parent = id;
@@ -82,26 +83,26 @@ fn find_block(statements: &[SignedStatement], height: Height, id: BlockId) -> Op
 /// base is returned with the votes for its most common result.
 pub(super) fn lacking(
     statements: &[SignedStatement],
-    own: (Height, Hash),
+    tip: (Height, Hash),
     base: &Certificate,
 ) -> Option<Vec<(Block, Certificate)>> {
-    let mut found = Vec::new();
+    let mut blocks = Vec::new();
     let mut wanted = base.block;
-    for height in (own.0.next().0..=base.height.0).rev().map(Height) {
+    for height in (tip.0.next().0..=base.height.0).rev().map(Height) {
         let block = find_block(statements, height, wanted)?;
         let certificate = if height == base.height {
             base.clone()
         } else {
-            most_agree(statements, height, wanted)?
+            most_voted_result(statements, height, wanted)?
         };
         wanted = block.header.parent;
-        found.push((block.clone(), certificate));
+        blocks.push((block.clone(), certificate));
     }
-    found.reverse();
-    (wanted == own.1).then_some(found)
+    blocks.reverse();
+    (wanted == tip.1).then_some(blocks)
 }
 
-fn most_agree(
+fn most_voted_result(
     statements: &[SignedStatement],
     height: Height,
     block: BlockId,

@@ -49,7 +49,7 @@ pub struct AccountHistoryRow {
     pub balance: Option<Uftns>,
 }
 
-/// The newest step of a page, and the balance to which the page adds up.
+/// The position at which a page starts: its newest step, and the balance after that step.
 #[derive(Clone, Copy, Debug, BorshSerialize, BorshDeserialize)]
 pub struct HistoryCursor {
     height: Height,
@@ -129,7 +129,8 @@ impl LedgerStore {
         };
         let mut block: Option<StoredBlock> = None;
         for (steps, (height, step)) in places.into_iter().rev().enumerate() {
-            // A step that was pruned meanwhile has no row, but the scans cover only `limit` steps.
+            // Count steps as well as rows. A step that was pruned meanwhile adds no row, and the
+            // scans above returned only `limit + 1` steps each.
             if page.rows.len().max(steps) >= limit {
                 page.next = Some(HistoryCursor {
                     height,

@@ -1,5 +1,5 @@
-//! What a validator must remember of the agreement: its stances, and the blocks that its Raft log
-//! may not contain.
+//! A validator's persistent agreement state: its stances, and the blocks that may be missing from
+//! its Raft log.
 
 use mesh30k_consensus::finality::agreement::Stance;
 use mesh30k_consensus::finality::chain::VOTE_WINDOW;
@@ -12,9 +12,10 @@ use super::{LedgerStore, corrupt};
 /// The last block that this validator took from the agreement instead of the Raft log. Such a block
 /// always follows the last final block, so at most one of them is not final.
 const CANDIDATE_KEY: &[u8] = b"ledger/candidate";
-/// Followed by the height modulo [`VOTE_WINDOW`], so new stances overwrite those of final heights.
+/// Key prefix of the stances. The rest of the key is the height modulo [`VOTE_WINDOW`], so new
+/// stances overwrite those of final heights.
 const STANCE_PREFIX: &[u8] = b"ledger/stance/";
-/// Followed by the block's id.
+/// Key prefix of the prevoted blocks. The rest of the key is the block's id.
 const PREVOTED_PREFIX: &[u8] = b"ledger/prevoted/";
 const EVERYTHING: ScanLimit = ScanLimit {
     entries: usize::MAX,

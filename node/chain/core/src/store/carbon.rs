@@ -1,10 +1,10 @@
-//! Carbon totals by block range. They outlive the blocks.
+//! Carbon totals by block range, which remain available after the blocks are pruned.
 //!
 //! Pruning adds each block to a rollup, in the write that deletes it. A report reads the rollups
 //! first, and then the later blocks.
 //!
-//! A rollup ends only between two hours, so one member cannot multiply the rows of another by
-//! splitting them.
+//! A rollup ends only at an hour boundary. Otherwise one member could force many splits within an
+//! hour, each of which would duplicate the rows of other members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,9 +22,10 @@ use crate::share::{Share, Shares};
 
 /// The rest of a rollup's key is the height after its last block.
 const ROLLUP_PREFIX: u8 = b'c';
-/// A rollup with this many rows ends with its hour, because each extension rewrites it.
+/// Once a rollup has this many rows, the next hour starts a new one. Each extension rewrites the
+/// whole rollup.
 const ROLLUP_ROWS: usize = 256;
-/// The number of one share's rows in an hour from which further rows no longer name their agent.
+/// Once a share has this many rows in an hour, further rows are merged across agents.
 const HOUR_ROWS_WITH_AGENT: usize = 1_024;
 /// Maximum number of one share's rows in an hour. A block with further rows counts as missing.
 const HOUR_ROWS_MAX: usize = 2_048;
@@ -74,7 +75,8 @@ impl CarbonRange {
         Ok(())
     }
 
-    /// A rollup cannot be split, so the rest of one that starts too early counts as missing.
+    /// Adds a rollup's totals. If the rollup starts before `self.next`, its remaining blocks count
+    /// as missing instead, because a rollup cannot be split.
     fn add_rollup(&mut self, rollup: &Self) {
         if rollup.from >= self.next {
             for row in rollup.sums.rows() {
@@ -133,8 +135,8 @@ impl LedgerStore {
         Ok(page)
     }
 
-    /// Adds the writes to `batch` that keep the totals of `blocks`, which are the next ones to
-    /// prune and have the same hour. Returns the bytes of the new rows of each share.
+    /// Adds writes to `batch` that roll up the totals of `blocks`. These must be the next blocks to
+    /// prune, all from the same hour. Returns the size of each share's new rows in bytes.
     pub(super) fn roll_up_carbon(
         &self,
         batch: &mut WriteBatch,
@@ -233,7 +235,8 @@ impl LedgerStore {
         if sums == CarbonReport::default() {
             batch.delete(Table::Blocks, key);
         } else {
-            // The rollup does not record which of its blocks had these rows.
+            // Count all blocks as incomplete, because the rollup does not record which of them had
+            // the deleted rows.
             batch.put(
                 Table::Blocks,
                 key,
@@ -248,8 +251,8 @@ impl LedgerStore {
     }
 }
 
-/// Returns the key under which a row is kept, given the keys of its share in that hour, or `None`
-/// if there is no room.
+/// Returns the key under which to store a row: `key`, or `key` without its agent if the share has
+/// many rows. `keys` holds the share's keys in that hour. Returns `None` if there is no room.
 fn fitting_key(keys: &BTreeSet<UseKey>, key: UseKey) -> Option<UseKey> {
     if keys.len() < HOUR_ROWS_WITH_AGENT || keys.contains(&key) {
         return Some(key);

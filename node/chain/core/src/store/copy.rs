@@ -53,7 +53,8 @@ impl LedgerStore {
         &self,
         emit: &mut dyn FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        // This corrects what `copy_state` has said.
+        // Overwrite the skipped height from `copy_state`, which assumed that no earlier blocks
+        // would be copied.
         emit(&skipped_page(self.skipped_until()?))?;
         copy_table(
             Table::Blocks,
@@ -98,7 +99,7 @@ fn copy_table<E: From<StoreError>>(
     }
 }
 
-/// Returns the page which says that the blocks up to `height` may be missing.
+/// Returns a page that marks the blocks up to `height` as possibly missing.
 fn skipped_page(height: Height) -> Vec<u8> {
     page(Table::Blocks, &[(SKIPPED_KEY.to_vec(), encode(&height))])
 }

@@ -1,9 +1,9 @@
 //! The history that a node keeps beyond the retention period.
 //!
-//! Anyone can add to a node's history and carbon totals for almost nothing. Every kept byte
-//! therefore counts against the [`Share`] that caused it, and above the limit the largest share
+//! Anyone can add to a node's history and carbon totals at almost no cost. Every retained byte
+//! therefore counts against the [`Share`] that caused it. Above the size limit, the largest share
 //! loses its oldest entries. The node keeps the receipts of its own transactions instead of their
-//! blocks, which others could pad. It also keeps the movements of its own money.
+//! whole blocks, which others could inflate. It also keeps the movements of its own money.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -28,11 +28,11 @@ use crate::share::{Share, Shares};
 const RECEIPT_PREFIX: u8 = b'r';
 /// The rest of the key of a step's movements is the height and the step.
 const MOVEMENTS_PREFIX: u8 = b'k';
-/// The rest of the key of a [`Kept`] entry is its share, height and step, so a scan finds a
-/// share's oldest entry.
+/// Key prefix of the eviction queue of [`HistoryUnit`]s. The rest of the key is the share, height
+/// and step, so a scan finds a share's oldest entry first.
 const QUEUE_PREFIX: u8 = b'q';
-/// The key of the [`Sizes`]. It is in the table of blocks, so that a copy has it only together with
-/// the history.
+/// The key of the [`Sizes`]. It is in `Table::Blocks`, so that it is copied only together with the
+/// history.
 const SIZES_KEY: &[u8] = b"s";
 /// Maximum number of entries that one call deletes.
 const TRIM_STEPS: usize = 64;
@@ -44,14 +44,14 @@ type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// A part of the history that is deleted as a whole.
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
-enum Kept {
+enum HistoryUnit {
     /// The movements of a step, with the receipt of its transaction if it has one.
     Step { height: Height, step: Step },
     /// A share's carbon totals of one hour, in the rollup that covers `height`.
     Carbon { height: Height, hour: TimeMs },
 }
 
-impl Kept {
+impl HistoryUnit {
     fn queue_entry(self, share: Share) -> (Vec<u8>, Vec<u8>) {
         let place = match self {
             Self::Step { height, step } => place_key(height, step.0),
@@ -144,9 +144,9 @@ impl LedgerStore {
         Ok((receipt, movements))
     }
 
-    /// Adds the writes to `batch` that keep the carbon totals of `blocks`, the automatic movements
-    /// of the kept accounts, and the transactions whose indexes `own` lists for each block. The
-    /// blocks are the next ones to prune, and have the same hour.
+    /// Adds writes to `batch` that preserve part of `blocks` after pruning: their carbon totals,
+    /// the automatic movements of the kept accounts, and the transactions whose indexes `own` lists
+    /// for each block. The blocks must be the next ones to prune, all from the same hour.
     pub(super) fn keep_history(
         &self,
         batch: &mut WriteBatch,
@@ -179,7 +179,7 @@ impl LedgerStore {
                 let share = shares.of(receipt.transaction.tx.account);
                 let mut entries =
                     step_entries(height, step, Some(&receipt), stored.movements_at(step));
-                entries.push(Kept::Step { height, step }.queue_entry(share));
+                entries.push(HistoryUnit::Step { height, step }.queue_entry(share));
                 keep(batch, share, entries, 0);
             }
         }
@@ -189,15 +189,16 @@ impl LedgerStore {
             for step in [Step::START, Step::END] {
                 let movements = self.own_movements(stored, step)?;
                 if !movements.is_empty() {
-                    // Anyone can cause a block reward, so it must not displace an own receipt.
+                    // Charge these to `Share::Strangers`. Anyone can cause a block reward, so it
+                    // must not evict one of this node's receipts.
                     let mut entries = step_entries(height, step, None, &movements);
-                    entries.push(Kept::Step { height, step }.queue_entry(Share::Strangers));
+                    entries.push(HistoryUnit::Step { height, step }.queue_entry(Share::Strangers));
                     keep(batch, Share::Strangers, entries, 0);
                 }
             }
         }
 
-        let carbon = Kept::Carbon {
+        let carbon = HistoryUnit::Carbon {
             height: last.block.header.height,
             hour: hour_of(last),
         };
@@ -234,7 +235,7 @@ impl LedgerStore {
             };
 
             let mut batch = WriteBatch::new();
-            // A size without entries is dropped, so that trimming always ends.
+            // If the share has no entry left, reset its size to zero, so that trimming terminates.
             let freed_bytes = self
                 .delete_oldest(&mut batch, share, &shares)?
                 .unwrap_or(bytes);
@@ -265,16 +266,16 @@ impl LedgerStore {
         let Some((_, bytes)) = entries.first() else {
             return Ok(None);
         };
-        let oldest: Kept = decode(bytes, bytes.len())
+        let oldest: HistoryUnit = decode(bytes, bytes.len())
             .map_err(|error| corrupt("an entry of the history", &error))?;
 
         let mut row_bytes = 0;
         match oldest {
-            Kept::Step { height, step } => {
+            HistoryUnit::Step { height, step } => {
                 let (receipt, movements) = self.kept_step(height, step)?;
                 entries.extend(step_entries(height, step, receipt.as_ref(), &movements));
             }
-            Kept::Carbon { height, hour } => {
+            HistoryUnit::Carbon { height, hour } => {
                 row_bytes = self.delete_carbon_rows(batch, height, |key| {
                     key.hour == hour && shares.of(key.requester) == share
                 })?;

@@ -134,7 +134,8 @@ impl LedgerStore {
             let stored: StoredBlock = decode(&bytes, STORED_BLOCK_BYTES_MAX)
                 .map_err(|error| corrupt("a block", &error))?;
             let depth = tip.height.0.saturating_sub(stored.block.header.height.0);
-            // A block that a wrong clock has postdated must not keep all later ones.
+            // Use the absolute difference, so that a block with a timestamp far in the future does
+            // not stop all pruning.
             let is_old = tip.time.0.abs_diff(stored.block.header.time.0) > retention_ms;
             if depth < self.retained_blocks_min.max(1) || !is_old && surplus_bytes == 0 {
                 break;
@@ -166,7 +167,8 @@ impl LedgerStore {
         for (key, _) in block_entries(entries.writes()) {
             batch.delete(Table::Blocks, key.to_vec());
         }
-        // This follows the deletions, because it writes some of the index entries again.
+        // This must come after the deletions, because it writes some of the deleted index entries
+        // again.
         self.keep_history(&mut batch, &expired, &own_transactions)?;
 
         let first_kept = self.block(next)?;
@@ -182,7 +184,7 @@ impl LedgerStore {
         }
         batch.put(Table::Misc, PRUNED_BELOW_KEY.to_vec(), encode(&next));
 
-        // A carbon report must see either a block or its rollup.
+        // Take the commit lock, so that a carbon report sees either a block or its rollup.
         let _writing = self.commit.write();
         self.kv.write(&batch)?;
         self.growth_bytes
@@ -264,10 +266,10 @@ impl LedgerStore {
             entries: usize::MAX,
             bytes: usize::MAX,
         };
-        let kept =
+        let kept_accounts =
             self.kv
                 .scan_prefix(Table::Misc, KEPT_ACCOUNT_PREFIX, KEPT_ACCOUNT_PREFIX, all)?;
-        let clients = kept
+        let clients = kept_accounts
             .iter()
             .filter_map(|(key, _)| key.last_chunk().copied().map(AccountId))
             .collect();
@@ -322,8 +324,8 @@ impl LedgerStore {
     }
 }
 
-/// Adds a block's entries to `list`. It uses the function that wrote them, so that no index can be
-/// forgotten.
+/// Adds a block's database entries to `list`. Reuses `put_block`, so that pruning cannot miss an
+/// index.
 fn list_entries(list: &mut WriteBatch, stored: &StoredBlock) {
     let ids: Vec<TxId> = stored
         .block

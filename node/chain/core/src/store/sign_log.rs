@@ -1,4 +1,4 @@
-//! What the store knows about the sign log, which is a separate file.
+//! Database records about the sign log. The sign log itself is a separate file.
 
 use mesh30k_consensus::finality::{FinalTip, SignLogExpectation, VoteKey};
 use mesh30k_consensus::storage::{StoreError, Table, WriteBatch};
@@ -31,7 +31,8 @@ impl LedgerStore {
         self.kv.write(&batch)
     }
 
-    /// Records that the next sign log is a new one.
+    /// Clears the marker of [`Self::mark_signed`], so that a missing sign log no longer counts as
+    /// lost.
     pub fn forget_signed(&self) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         batch.delete(Table::Misc, SIGNED_KEY);

@@ -42,9 +42,9 @@ impl StateCache {
         // Hold the lock throughout, so that no block is committed during the rebuild.
         let mut pages = self.pages.write();
         if pages.is_none() {
-            let mut made = Pages::new();
-            rebuild_pages(state, |key, page| drop(made.insert(key, page)))?;
-            *pages = Some(made);
+            let mut rebuilt = Pages::new();
+            rebuild_pages(state, |key, page| drop(rebuilt.insert(key, page)))?;
+            *pages = Some(rebuilt);
         }
         Ok(())
     }
@@ -54,7 +54,7 @@ impl StateCache {
         &self,
         state: &dyn StateRead,
         key: &[u8],
-        see: &mut dyn FnMut(&[u8]),
+        visit: &mut dyn FnMut(&[u8]),
     ) -> Result<(), StateError> {
         let mut pages = self.pages.read();
         if pages.is_none() {
@@ -63,23 +63,23 @@ impl StateCache {
             pages = self.pages.read();
         }
         if let Some(page) = pages.as_ref().and_then(|pages| pages.get(key)) {
-            see(page);
+            visit(page);
         }
         Ok(())
     }
 
-    /// Calls `see` with a record, if it exists. Uses `read` on a cache miss.
+    /// Calls `visit` with a record, if it exists. Uses `read` on a cache miss.
     pub(crate) fn view_record(
         &self,
         key: &[u8],
-        see: &mut dyn FnMut(&[u8]),
+        visit: &mut dyn FnMut(&[u8]),
         read: impl FnOnce() -> Result<Value, StateError>,
     ) -> Result<(), StateError> {
         let writes = {
             let mut records = self.records.lock();
             if let Some(value) = records.get(key) {
                 if let Some(value) = value.as_deref() {
-                    see(value);
+                    visit(value);
                 }
                 return Ok(());
             }
@@ -87,7 +87,7 @@ impl StateCache {
         };
         let value = read()?;
         if let Some(value) = value.as_deref() {
-            see(value);
+            visit(value);
         }
         let mut records = self.records.lock();
         // Do not cache the value if a concurrent write may have made it stale.
@@ -97,12 +97,12 @@ impl StateCache {
         Ok(())
     }
 
-    /// Batch version of [`Self::view_record`]. Calls `see` with each key's index and value, and
+    /// Batch version of [`Self::view_record`]. Calls `visit` with each key's index and value, and
     /// reads all cache misses at once.
     pub(crate) fn view_records(
         &self,
         keys: &[&[u8]],
-        see: &mut dyn FnMut(usize, &[u8]),
+        visit: &mut dyn FnMut(usize, &[u8]),
         read: impl FnOnce(&[&[u8]]) -> Result<Vec<Value>, StateError>,
     ) -> Result<(), StateError> {
         let mut places = Vec::new();
@@ -113,7 +113,7 @@ impl StateCache {
                 match records.get(key) {
                     Some(value) => {
                         if let Some(value) = value.as_deref() {
-                            see(place, value);
+                            visit(place, value);
                         }
                     }
                     None => {
@@ -131,7 +131,7 @@ impl StateCache {
         let values = read(&missing)?;
         for (place, value) in places.iter().zip(&values) {
             if let Some(value) = value.as_deref() {
-                see(*place, value);
+                visit(*place, value);
             }
         }
 
@@ -159,7 +159,7 @@ impl StateCache {
         records.writes += 1;
         for (key, value) in changes {
             if !is_page(key) {
-                records.follow(key, value);
+                records.update_if_cached(key, value);
             } else if let Some(pages) = pages.as_mut() {
                 match value {
                     Some(value) => pages.insert(key.clone(), value.clone()),
@@ -236,10 +236,10 @@ impl Records {
     }
 
     /// Updates a record if it is cached. Writes never add records to the cache.
-    fn follow(&mut self, key: &[u8], value: &Value) {
+    fn update_if_cached(&mut self, key: &[u8], value: &Value) {
         for generation in [&mut self.young, &mut self.old] {
-            if let Some(held) = generation.get_mut(key) {
-                held.clone_from(value);
+            if let Some(cached) = generation.get_mut(key) {
+                cached.clone_from(value);
             }
         }
     }

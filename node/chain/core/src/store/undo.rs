@@ -29,7 +29,8 @@ impl Undo {
         read(previous.as_ref())
     }
 
-    /// Gives new readers `previous`, and waits for the earlier readers.
+    /// Publishes `previous` as the undo record for new readers, and waits until all earlier readers
+    /// have finished.
     pub(super) fn set(&self, previous: Previous) {
         let earlier = std::mem::replace(&mut *self.0.lock(), Arc::new(RwLock::new(previous)));
         if earlier.try_write().is_none() {

@@ -27,8 +27,8 @@ const PER_SOURCE_START: usize = 2;
 /// Number of consecutive late chunks after which a source counts as slow. A slow source is used
 /// only if all sources are slow.
 const LATE_MAX: usize = 3;
-/// Time that a download gets for each chunk before it lags, in ms. For full chunks, this is about 2
-/// Mbit/s.
+/// Time budget per chunk in ms, which sets the minimum download rate for [`ChunkPlan::lag_ms`]. For
+/// full chunks, this is about 2 Mbit/s.
 const CHUNK_TIME_MS: u64 = 4_000;
 
 /// The result of a chunk request.
@@ -92,7 +92,8 @@ struct Source {
     /// Maps each chunk index to its open request. A late request still counts towards the source's
     /// concurrency limit, so a stalled source gets fewer new requests.
     requests: BTreeMap<usize, Request>,
-    allowance: usize,
+    /// The adaptive limit on concurrent requests to this source.
+    concurrency_limit: usize,
     /// Whether this source has delivered a chunk on time.
     is_proven: bool,
     late_in_a_row: usize,
@@ -104,7 +105,7 @@ impl Source {
     const fn new() -> Self {
         Self {
             requests: BTreeMap::new(),
-            allowance: PER_SOURCE_START,
+            concurrency_limit: PER_SOURCE_START,
             is_proven: false,
             late_in_a_row: 0,
             failures_in_a_row: 0,
@@ -113,7 +114,7 @@ impl Source {
     }
 
     fn has_room(&self) -> bool {
-        self.requests.len() < self.allowance
+        self.requests.len() < self.concurrency_limit
     }
 
     const fn is_slow(&self) -> bool {
@@ -121,11 +122,11 @@ impl Source {
     }
 
     fn slow_down(&mut self) {
-        self.allowance = self.allowance.div_euclid(2).max(1);
+        self.concurrency_limit = self.concurrency_limit.div_euclid(2).max(1);
     }
 
     /// Marks overdue requests as late and returns their number.
-    fn note_late(&mut self, now: TimeMs) -> usize {
+    fn mark_late_requests(&mut self, now: TimeMs) -> usize {
         let mut late = 0;
         for request in self.requests.values_mut() {
             if !request.is_late && now >= request.since.plus_ms(LATE_MS) {
@@ -146,7 +147,7 @@ impl Source {
         if !was_late {
             self.late_in_a_row = 0;
             self.is_proven = true;
-            self.allowance = self.allowance.saturating_add(1).min(PER_SOURCE_MAX);
+            self.concurrency_limit = self.concurrency_limit.saturating_add(1).min(PER_SOURCE_MAX);
         }
     }
 }
@@ -240,7 +241,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
         let late = self
             .sources
             .values_mut()
-            .map(|source| source.note_late(now))
+            .map(|source| source.mark_late_requests(now))
             .sum();
 
         let on_time: BTreeSet<usize> = self.on_time().map(|(chunk, _)| chunk).collect();
@@ -255,8 +256,8 @@ impl<P: Copy + Ord> ChunkPlan<P> {
         // A request to a slow source delays its chunk for a long time, so use slow sources only if
         // no other source exists.
         let only_slow = self.sources.values().all(Source::is_slow);
-        // This node's own link may then be the cause, so hedging waits until every chunk has been
-        // requested.
+        // If all sources are slow, this node's own link may be the cause. In that case, send no
+        // hedged request until every chunk has been requested once.
         let skipped = if only_slow && !self.missing.is_subset(&asked) {
             &asked
         } else {
@@ -267,7 +268,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             if room == 0 {
                 break;
             }
-            let able = self.sources.iter_mut().filter(|(_, source)| {
+            let eligible = self.sources.iter_mut().filter(|(_, source)| {
                 source.has_room()
                     && !source.requests.contains_key(&chunk)
                     && (only_slow || !source.is_slow())
@@ -277,17 +278,17 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             // all sources.
             let is_late = asked.contains(&chunk);
             let rank = |source: &Source| {
-                let doubts = source
+                let recent_problems = source
                     .late_in_a_row
                     .saturating_add(source.failures_in_a_row);
                 (
-                    doubts,
+                    recent_problems,
                     is_late && !source.is_proven,
                     source.busy_in_a_row,
                     source.requests.len(),
                 )
             };
-            let Some((&peer, source)) = able.min_by_key(|(_, source)| rank(source)) else {
+            let Some((&peer, source)) = eligible.min_by_key(|(_, source)| rank(source)) else {
                 continue;
             };
 

@@ -1,10 +1,10 @@
 //! Long polling for blocks: decides when an ordinary node asks which hub, and when it deprioritises
 //! one.
 //!
-//! The node keeps one *poll* open at its first hub. A hub that has no block looks the same as a
-//! stalled chain, so the node also *probes* its other hubs when it is waiting. It deprioritises the
-//! first hub only if that hub fails or another one has more. In a stall the probes back off, and
-//! the open poll still delivers the next block at once.
+//! The node keeps one *poll* open at its first hub. A hub that withholds blocks looks the same as a
+//! stalled chain, so the node also *probes* its other hubs while it is waiting. It deprioritises
+//! the first hub only if that hub fails or another one has newer blocks. During a stall the probes
+//! back off, and the open poll still delivers the next block at once.
 
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
@@ -106,8 +106,8 @@ impl HubPoller {
             return None;
         }
 
-        if let Some(earlier) = self.failures.checked_sub(IMMEDIATE_RETRIES) {
-            self.retry_at = now.plus_ms(RETRY_BACKOFF.delay_ms(earlier));
+        if let Some(delayed_retries) = self.failures.checked_sub(IMMEDIATE_RETRIES) {
+            self.retry_at = now.plus_ms(RETRY_BACKOFF.delay_ms(delayed_retries));
         }
         self.failures = self.failures.saturating_add(1);
         Some(hub)

@@ -95,7 +95,8 @@ struct PeerState {
     busy: usize,
     /// Number of downloads from this peer that were abandoned because they stalled.
     stalls: u32,
-    /// Sequence number of this peer's last stall among those of all peers, or 0.
+    /// Sequence number of this peer's last stall, counted across all peers. 0 if it has never
+    /// stalled.
     last_stall: u32,
     answer: Answer,
 }
@@ -134,7 +135,7 @@ impl<P: Copy + Ord> Offers<P> {
         let occupied = self
             .asked
             .values()
-            .filter(|one| matches!(one.answer, Answer::Waiting | Answer::Offer { .. }));
+            .filter(|state| matches!(state.answer, Answer::Waiting | Answer::Offer { .. }));
         let mut room = SOURCES_MAX.saturating_sub(occupied.count());
 
         let mut chosen = Vec::new();
@@ -143,16 +144,21 @@ impl<P: Copy + Ord> Offers<P> {
                 break;
             }
             let is_new = !self.asked.contains_key(&peer) && self.asked.len() < ASKED_MAX;
-            if is_new || self.asked.get(&peer).is_some_and(|one| one.may_try(now)) {
-                let one = self.asked.entry(peer).or_insert(PeerState {
+            if is_new
+                || self
+                    .asked
+                    .get(&peer)
+                    .is_some_and(|state| state.may_try(now))
+            {
+                let state = self.asked.entry(peer).or_insert(PeerState {
                     tries: 0,
                     busy: 0,
                     stalls: 0,
                     last_stall: 0,
                     answer: Answer::Waiting,
                 });
-                one.tries = one.tries.saturating_add(1);
-                one.answer = Answer::Waiting;
+                state.tries = state.tries.saturating_add(1);
+                state.answer = Answer::Waiting;
                 chosen.push(peer);
                 room = room.saturating_sub(1);
             }
@@ -179,21 +185,25 @@ impl<P: Copy + Ord> Offers<P> {
 
     /// Records that `peer` did not respond or no longer has the snapshot it offered.
     pub fn on_failed(&mut self, now: TimeMs, peer: P) {
-        if let Some(one) = self
+        if let Some(state) = self
             .asked
             .get_mut(&peer)
-            .filter(|one| !matches!(one.answer, Answer::Excluded))
+            .filter(|state| !matches!(state.answer, Answer::Excluded))
         {
-            one.answer = Answer::Failed { at: now };
+            state.answer = Answer::Failed { at: now };
         }
     }
 
     /// Records that `peer` is overloaded. It is asked again, like a failed peer but with more
     /// retries.
     pub fn on_busy(&mut self, now: TimeMs, peer: P) {
-        if let Some(one) = self.asked.get_mut(&peer).filter(|one| one.busy < BUSY_MAX) {
-            one.busy = one.busy.saturating_add(1);
-            one.tries = one.tries.saturating_sub(1);
+        if let Some(state) = self
+            .asked
+            .get_mut(&peer)
+            .filter(|state| state.busy < BUSY_MAX)
+        {
+            state.busy = state.busy.saturating_add(1);
+            state.tries = state.tries.saturating_sub(1);
         }
         self.on_failed(now, peer);
     }
@@ -206,7 +216,7 @@ impl<P: Copy + Ord> Offers<P> {
         let stalls = sources
             .iter()
             .filter_map(|peer| self.asked.get(peer))
-            .map(|one| one.stalls)
+            .map(|state| state.stalls)
             .min()
             .unwrap_or(0);
         if self.rival(content, 0).is_none()
@@ -218,23 +228,23 @@ impl<P: Copy + Ord> Offers<P> {
         let sequence = self
             .asked
             .values()
-            .map(|one| one.last_stall)
+            .map(|state| state.last_stall)
             .max()
             .unwrap_or(0)
             .saturating_add(1);
-        for (_, one) in self
+        for (_, state) in self
             .asked
             .iter_mut()
             .filter(|(peer, _)| sources.contains(peer))
         {
-            one.stalls = one.stalls.saturating_add(1);
-            one.last_stall = sequence;
+            state.stalls = state.stalls.saturating_add(1);
+            state.last_stall = sequence;
         }
         true
     }
 
-    /// Returns a peer whose snapshot could replace `content`, with that snapshot's height. `turn`
-    /// rotates over them.
+    /// Returns a peer that offers an alternative to the snapshot `content`, with the alternative's
+    /// height. Increment `turn` to rotate through these peers.
     pub fn rival(&self, content: Hash, turn: usize) -> Option<(P, Height)> {
         let latest = self.offers().map(|(.., offer)| offer.place()).max();
         let others = self
@@ -254,8 +264,8 @@ impl<P: Copy + Ord> Offers<P> {
 
     /// Bans a peer that offered an uncertified snapshot or sent an invalid chunk.
     pub fn exclude(&mut self, peer: P) {
-        if let Some(one) = self.asked.get_mut(&peer) {
-            one.answer = Answer::Excluded;
+        if let Some(state) = self.asked.get_mut(&peer) {
+            state.answer = Answer::Excluded;
         }
     }
 
@@ -284,18 +294,20 @@ impl<P: Copy + Ord> Offers<P> {
 
     /// Returns whether `peer` is banned or has used up its retries.
     pub fn is_spent(&self, peer: &P) -> bool {
-        self.asked.get(peer).is_some_and(|one| match one.answer {
-            Answer::Excluded => true,
-            Answer::Failed { .. } => one.tries >= TRIES_MAX,
-            Answer::Waiting | Answer::Near | Answer::Offer { .. } => false,
-        })
+        self.asked
+            .get(peer)
+            .is_some_and(|state| match state.answer {
+                Answer::Excluded => true,
+                Answer::Failed { .. } => state.tries >= TRIES_MAX,
+                Answer::Waiting | Answer::Near | Answer::Offer { .. } => false,
+            })
     }
 
     /// Returns whether any request or retry is still outstanding.
     pub fn may_hear_more(&self, now: TimeMs) -> bool {
-        self.asked.values().any(|one| match one.answer {
+        self.asked.values().any(|state| match state.answer {
             Answer::Waiting => true,
-            Answer::Failed { at } => one.tries < TRIES_MAX && now.since_ms(at) < RETRY_WITHIN_MS,
+            Answer::Failed { at } => state.tries < TRIES_MAX && now.since_ms(at) < RETRY_WITHIN_MS,
             Answer::Near | Answer::Offer { .. } | Answer::Excluded => false,
         })
     }
@@ -320,7 +332,7 @@ impl<P: Copy + Ord> Offers<P> {
         let is_near = self
             .asked
             .values()
-            .any(|one| matches!(one.answer, Answer::Near));
+            .any(|state| matches!(state.answer, Answer::Near));
         match (is_near, self.may_hear_more(now)) {
             (true, more) if !more || is_gathered => NextStep::Near,
             (false, false) if !self.asked.is_empty() => NextStep::NoOffers,
@@ -329,12 +341,12 @@ impl<P: Copy + Ord> Offers<P> {
     }
 
     fn on_answer(&mut self, now: TimeMs, peer: P, answer: Answer) {
-        if let Some(one) = self
+        if let Some(state) = self
             .asked
             .get_mut(&peer)
-            .filter(|one| matches!(one.answer, Answer::Waiting))
+            .filter(|state| matches!(state.answer, Answer::Waiting))
         {
-            one.answer = answer;
+            state.answer = answer;
             self.first_at.get_or_insert(now);
         }
     }
@@ -342,7 +354,7 @@ impl<P: Copy + Ord> Offers<P> {
     fn offers(&self) -> impl Iterator<Item = (P, Hash, &Offer)> {
         self.asked
             .iter()
-            .filter_map(|(&peer, one)| match &one.answer {
+            .filter_map(|(&peer, state)| match &state.answer {
                 Answer::Offer { content, offer } => Some((peer, *content, &**offer)),
                 _ => None,
             })
@@ -353,9 +365,9 @@ impl<P: Copy + Ord> Offers<P> {
         let last_stall = |peer: &P| self.asked.get(peer).map(|one| one.last_stall);
         let rank =
             |(peer, _, offer): &(P, Hash, &Offer)| (offer.place(), Reverse(last_stall(peer)));
-        let best = self.offers().map(|one| rank(&one)).max();
+        let best = self.offers().map(|offer| rank(&offer)).max();
         self.offers()
-            .filter(|one| Some(rank(one)) == best)
+            .filter(|offer| Some(rank(offer)) == best)
             .collect()
     }
 
@@ -380,7 +392,7 @@ impl<P: Copy + Ord> Offers<P> {
         let contents: BTreeSet<Hash> = candidates.iter().map(|(_, content, _)| *content).collect();
 
         // Prefer the snapshot with the most sources. The seed breaks ties.
-        let worth = |content: &Hash| {
+        let rank = |content: &Hash| {
             let sources = candidates
                 .iter()
                 .filter(|(_, offered, _)| offered == content);
@@ -392,7 +404,7 @@ impl<P: Copy + Ord> Offers<P> {
                 ),
             )
         };
-        let best = contents.into_iter().max_by_key(worth)?;
+        let best = contents.into_iter().max_by_key(rank)?;
 
         Some((
             best,

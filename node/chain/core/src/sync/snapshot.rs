@@ -62,11 +62,11 @@ impl SnapshotView<'_> {
     }
 }
 
-/// Calls `see` with each snapshot entry, starting at key `start`. Stops when `see` returns `false`.
+/// Calls `visit` with each snapshot entry, starting at key `start`. Stops when `visit` returns `false`.
 fn walk(
     scan: FrozenScan<'_>,
     start: &[u8],
-    mut see: impl FnMut(Vec<u8>, Vec<u8>) -> Result<bool, SnapshotError>,
+    mut visit: impl FnMut(Vec<u8>, Vec<u8>) -> Result<bool, SnapshotError>,
 ) -> Result<(), SnapshotFailed> {
     let mut from = start.to_vec();
     loop {
@@ -76,7 +76,7 @@ fn walk(
         };
         from = [last.as_slice(), &[0]].concat();
         for (key, value) in page.into_iter().filter(|(key, _)| belongs_in_snapshot(key)) {
-            if !see(key, value)? {
+            if !visit(key, value)? {
                 return Ok(());
             }
         }
@@ -164,7 +164,8 @@ impl LedgerStore {
         // Store the validator-set changes first, because proofs for the new state need them.
         self.store_set_changes(set_changes)?;
 
-        // No further block may come, and a recovery must prove the state that it starts from.
+        // Store the proof, because a recovery must prove its starting state even if no further
+        // block arrives.
         self.store_snapshot_proof(&certificate, commitment)?;
         // This node never executes the snapshot's block, so it must store that block's
         // validator-set change here.

@@ -85,9 +85,11 @@ impl SharedCore {
     /// local chain.
     pub fn adopt(&self, from: NodeId, blocks: Vec<(Block, Certificate)>) {
         for (block, certificate) in blocks {
-            let _turn = self.executing.lock();
-            let adopts = self.core().adopts(self.now(), from, &block, certificate);
-            if adopts && let Err(error) = self.execute_block(None, block) {
+            let _executing = self.executing.lock();
+            let is_accepted = self
+                .core()
+                .on_certified_block(self.now(), from, &block, certificate);
+            if is_accepted && let Err(error) = self.execute_block(None, block) {
                 return self.storage_failed(&error);
             }
         }
@@ -111,9 +113,10 @@ impl SharedCore {
 
         let mut messages = core.agree(now, &wake)?;
 
-        // The event loop must not wait for a block that is executing. It is woken afterwards.
+        // Use `try_lock`, because the event loop must not wait for a block that is executing. The
+        // loop is woken when that execution ends.
         if let Some(decided) = core.replacement()
-            && let Some(_turn) = self.executing.try_lock()
+            && let Some(_executing) = self.executing.try_lock()
         {
             core.replace(now, decided, &wake)?;
             messages.extend(core.agree(now, &wake)?);
@@ -124,7 +127,7 @@ impl SharedCore {
     /// Handles the response to an [`AgreementMessage::Fetch`]. The block must pass the same checks
     /// as one from Raft.
     pub fn on_candidate(&self, block: Block) {
-        let turn = self.executing.lock();
+        let executing = self.executing.lock();
         let state = self.core().state_for_candidate(&block);
         let signatures = Arc::clone(&self.core().signatures);
         let Header { height, time, .. } = block.header;
@@ -142,7 +145,7 @@ impl SharedCore {
             }
         }
 
-        drop(turn);
+        drop(executing);
         self.wake();
     }
 
@@ -151,7 +154,7 @@ impl SharedCore {
     /// # Errors
     /// Fails on a storage error, after which the process must exit.
     pub fn apply(&self, position: LogPosition, entry: &[u8]) -> Result<Applied, StorageFailed> {
-        let _turn = self.executing.lock();
+        let _executing = self.executing.lock();
         let Some(block) = self.core().ordered_block(self.now(), position, entry) else {
             return Ok(Applied::NoOp(
                 "the entry is not a block that this version can decode".to_owned(),
@@ -160,7 +163,8 @@ impl SharedCore {
 
         let conduct = self.core().conduct(self.now(), &block, entry.len());
         let applied = self.execute_block(Some(position), block)?;
-        // An invalid block costs its proposer nothing, so it must not excuse a delay.
+        // Report only valid blocks to the censorship detector. An invalid block costs its proposer
+        // nothing, so it must not excuse a delay.
         if matches!(applied, Applied::Executed(_)) {
             self.core().censorship.on_block(conduct);
         }

@@ -1,5 +1,5 @@
-//! Censorship check: a validator examines the leader, complains, and suspends those that enough
-//! validators accuse.
+//! Periodic censorship check: a validator examines the leader, signs complaints, and suspends any
+//! validator that enough others accuse.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,7 +67,7 @@ impl<F: SignFile> Validator<F> {
             core.state().clone()
         };
 
-        // Gather what Raft and the mempool show, without holding the core's lock.
+        // Read the inputs from Raft and the mempool, without holding the core's lock.
         let Leadership {
             term,
             leader,
@@ -80,7 +80,7 @@ impl<F: SignFile> Validator<F> {
                 .work(|| overdue(&state, now, pool, signatures))?
         };
         let offences = group.offences();
-        let refused = group.refused_entry();
+        let refused_leader = group.refused_entry().map(|refused| NodeId(refused.leader));
         let heard = group.heard();
         let leaderless = group.leaderless_voters();
 
@@ -101,86 +101,33 @@ impl<F: SignFile> Validator<F> {
             withheld,
         };
 
-        // In a private mesh, a wrong clock costs an election. A suspension would outlast its
-        // correction.
-        let refused = if core.kind.is_membership_closed() {
-            None
-        } else {
-            refused
-        };
-        let refused = refused.map(|refused| (NodeId(refused.leader), OffenceKind::InvalidEntry));
-
-        // Complaints turn what the Raft layer has seen into evidence for other nodes. Once per
-        // suspension is enough.
-        let mut accused: BTreeMap<NodeId, OffenceKind> =
-            protocol_violations(&offences).chain(refused).collect();
-        accused.retain(|node, _| {
-            !core
-                .complaints
-                .is_upheld(now, *node, SUSPENSION.as_secs() * 1_000)
-        });
+        let mut accused = raft_accusations(&core, now, &offences, refused_leader);
 
         let watched = overdue.iter().map(SignedTransaction::id);
         let accusation = core.censorship.check(now, view, watched);
         accused.extend(accusation);
 
-        // A leader can send heartbeats to too few validators for a suspension, but to enough to
-        // block an election. The desertion is timed while its delay grows, and not afterwards.
+        // A leader could send heartbeats to just enough validators to block an election, while too
+        // few of them complain to suspend it. Detect this at every check, so that the desertion has
+        // already lasted long enough when the censorship timeout expires.
         let is_deserted = followed.is_some() && unserved.len() >= validators / 2;
-        let stays_deserted = core.censorship.stays_deserted(is_deserted);
+        let stays_deserted = core.censorship.record_desertion(is_deserted);
         let deserted = accusation.filter(|(node, _)| stays_deserted && Some(*node) == followed);
         accused.remove(&self.me);
 
-        // Sign a complaint about each accused validator.
         let disputed = core.tracker.disputed_header();
-        let mut check = CensorshipCheck {
-            left_out: overdue,
-            disputed,
-            ..Default::default()
-        };
-        for (accused, kind) in accused {
-            let epoch = core.tracker.config().epoch;
-            let height = core.tracker.tip().height;
-            let count = offence_count(&offences, accused);
-            let complaint = Complaint {
-                epoch,
-                accuser: self.me,
-                accused,
-                kind,
-                count,
-                term,
-                height,
-                time: now,
-            };
-            let signed = complaint.sign(&self.context, &self.key);
-            core.on_complaint(now, self.me, signed);
-            check.complaints.push(signed);
-        }
-
+        let complaints = self.sign_complaints(&mut core, now, term, accused, &offences);
         let upheld = core.complaints.take_upheld(now, validators);
-        check.suspensions = upheld
+        let suspensions: Vec<Evidence> = upheld
             .into_iter()
             .map(|complaints| Evidence::Complaints { complaints })
             .collect();
         drop(core);
 
-        // Suspend the validators that enough others have complained about.
         let was_suspended = group.is_suspended(self.me.0);
-        for offence in check
-            .suspensions
-            .iter()
-            .filter_map(|evidence| evidence.suspension()?.offence(now))
-        {
-            self.shared
-                .core()
-                .censorship
-                .on_suspension(NodeId(offence.member));
-            check.steps_down |= offence.member == self.me.0;
-            group.suspend(offence.member, offence.kind, term, offence.evidence);
-        }
-
+        let is_convicted = self.apply_suspensions(group, now, term, &suspensions);
         if let Some((node, kind)) = deserted
-            && check.suspensions.is_empty()
+            && suspensions.is_empty()
         {
             self.shared.core().censorship.on_suspension(node);
             group.suspend(
@@ -190,11 +137,95 @@ impl<F: SignFile> Validator<F> {
                 "a majority of the validators accuses it or has no leader".to_owned(),
             );
         }
-
         suspend_jailed(group, &state)?;
-        check.steps_down |= !was_suspended && group.is_suspended(self.me.0);
-        Ok(Some(check))
+        let is_newly_suspended = !was_suspended && group.is_suspended(self.me.0);
+
+        Ok(Some(CensorshipCheck {
+            left_out: overdue,
+            complaints,
+            suspensions,
+            disputed,
+            steps_down: is_convicted || is_newly_suspended,
+        }))
     }
+
+    /// Signs a complaint about each accused validator, and adds it to the local tally.
+    fn sign_complaints(
+        &self,
+        core: &mut Core,
+        now: TimeMs,
+        term: u64,
+        accusations: BTreeMap<NodeId, OffenceKind>,
+        offences: &[Offence],
+    ) -> Vec<SignedComplaint> {
+        let mut complaints = Vec::new();
+        for (accused, kind) in accusations {
+            let complaint = Complaint {
+                epoch: core.tracker.config().epoch,
+                accuser: self.me,
+                accused,
+                kind,
+                count: offence_count(offences, accused),
+                term,
+                height: core.tracker.tip().height,
+                time: now,
+            };
+            let signed = complaint.sign(&self.context, &self.key);
+            core.on_complaint(now, self.me, signed);
+            complaints.push(signed);
+        }
+        complaints
+    }
+
+    /// Suspends the validators whose complaints were upheld. Returns whether this validator is one
+    /// of them.
+    fn apply_suspensions<RT: AsyncRuntime>(
+        &self,
+        group: &Group<RT>,
+        now: TimeMs,
+        term: u64,
+        suspensions: &[Evidence],
+    ) -> bool {
+        let mut includes_me = false;
+        for offence in suspensions
+            .iter()
+            .filter_map(|evidence| evidence.suspension()?.offence(now))
+        {
+            self.shared
+                .core()
+                .censorship
+                .on_suspension(NodeId(offence.member));
+            includes_me |= offence.member == self.me.0;
+            group.suspend(offence.member, offence.kind, term, offence.evidence);
+        }
+        includes_me
+    }
+}
+
+/// Returns the validators to accuse because of what the Raft layer has observed. Complaints turn
+/// these local observations into evidence for other nodes.
+///
+/// `refused_leader` is the leader whose entry this validator has refused because of its timestamp.
+fn raft_accusations(
+    core: &Core,
+    now: TimeMs,
+    offences: &[Offence],
+    refused_leader: Option<NodeId>,
+) -> BTreeMap<NodeId, OffenceKind> {
+    let mut accused: BTreeMap<NodeId, OffenceKind> = protocol_violations(offences).collect();
+
+    // In a private mesh, a leader with a wrong clock only loses its leadership. A suspension would
+    // still be in force after the clock has been corrected.
+    if let Some(leader) = refused_leader
+        && !core.kind.is_membership_closed()
+    {
+        accused.insert(leader, OffenceKind::InvalidEntry);
+    }
+
+    // Do not complain again about a validator that is already suspended by complaints.
+    let suspension_ms = SUSPENSION.as_secs() * 1_000;
+    accused.retain(|node, _| !core.complaints.is_upheld(now, *node, suspension_ms));
+    accused
 }
 
 /// Returns the other validators that are running, but accuse the `followed` leader or do not hear
@@ -223,7 +254,7 @@ fn withheld_height(
     unserved: &BTreeSet<NodeId>,
 ) -> Option<Height> {
     let set = &core.tracker.config().validators;
-    let without = |missing: &[NodeId]| Votes {
+    let votes_without = |missing: &[NodeId]| Votes {
         validators: set.len(),
         quorum: set.quorum(),
         cast: set.len().saturating_sub(missing.len()),
@@ -233,10 +264,10 @@ fn withheld_height(
             .count(),
     };
 
-    // Any leader can bring the running validators into the agreement, whichever block it has
-    // inherited.
+    // If the agreement waits for absent validators, blame the current leader even for a
+    // predecessor's block. Any leader can bring the running validators into the agreement.
     if let Some((height, absent)) = core.absent_validators() {
-        return (absent.contains(&leader) || without(&absent).show_starvation(true))
+        return (absent.contains(&leader) || votes_without(&absent).show_starvation(true))
             .then_some(height);
     }
 
@@ -245,7 +276,7 @@ fn withheld_height(
             .tracker
             .awaited_votes()
             .filter(|(_, missing)| !missing.contains(&me))?;
-        without(&missing)
+        votes_without(&missing)
             .show_starvation(header.proposer == leader)
             .then_some(header.height)
     })
@@ -263,8 +294,8 @@ struct Votes {
 
 impl Votes {
     /// Returns whether the block would be final if the leader served every running validator. A
-    /// leader is not blamed for an inherited block that lacks a Raft majority, because its
-    /// predecessor may have split the order.
+    /// leader is not blamed for a predecessor's block that lacks a Raft majority, because the
+    /// predecessor may have sent different blocks to different followers.
     const fn show_starvation(self, is_by_leader: bool) -> bool {
         let is_leaders_duty = is_by_leader || self.cast > self.validators / 2;
         is_leaders_duty && self.cast < self.quorum && self.cast + self.unserved >= self.quorum

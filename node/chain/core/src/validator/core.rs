@@ -77,7 +77,7 @@ pub struct Finalized {
     pub transactions: Vec<TxId>,
 }
 
-/// What the ledger state says about the time of the next block.
+/// The ledger's constraints on the time of the next block.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
     /// The time at which a block is needed even without transactions.
@@ -121,7 +121,7 @@ pub struct Core {
     overlay: Overlay<LedgerStore>,
     /// The non-final blocks, lowest first.
     executed: VecDeque<Executed>,
-    /// What the tracker has asked for and the event loop has not done yet.
+    /// The tracker's actions that the event loop has not executed yet.
     actions: VecDeque<ChainAction>,
     /// Set while the disk is full. This validator's votes are then queued in `held` instead of
     /// being sent. There is at most one vote per executed block.
@@ -275,7 +275,8 @@ impl Core {
         block
     }
 
-    /// Assesses a block of `bytes` bytes that is about to be executed.
+    /// Summarises, for the censorship detector, a block that is about to be executed. `bytes` is
+    /// its encoded size.
     pub(crate) fn conduct(&self, now: TimeMs, block: &Block, bytes: usize) -> BlockConduct {
         let proposer = block.header.proposer;
         let had_room = has_room_for_another(block, bytes);
@@ -310,20 +311,21 @@ impl Core {
             .add(now, from, signed, self.tracker.config());
     }
 
-    /// Returns whether the leader `me` may move block time back to its clock. Without Byzantine
-    /// validators to tolerate, followers give in to a single leader, so a false step back cannot
-    /// halt the chain.
+    /// Returns whether the leader `me` may rewind block time to its own clock. This needs a quorum
+    /// of agreeing clocks, unless the chain tolerates no Byzantine validator. In that case
+    /// followers eventually accept a single leader's time, so a wrong rewind cannot halt the chain.
     pub(crate) fn may_rewind(&self, now: TimeMs, me: NodeId) -> bool {
         self.faulty_max() == 0
             || self.rewind_witnesses.count(now, me) >= self.tracker.config().validators.quorum()
     }
 
-    /// Returns whether to execute a certified block from a peer. A lagging validator needs such
-    /// blocks once their entries have been purged from the Raft log.
+    /// Passes the certificate of a peer's block to the tracker, and returns whether to execute the
+    /// block. A lagging validator needs such blocks once their entries have been purged from the
+    /// Raft log.
     ///
     /// Only the next block of the chain is accepted. An invalid certificate is recorded as
     /// misbehaviour by the peer.
-    pub(crate) fn adopts(
+    pub(crate) fn on_certified_block(
         &mut self,
         now: TimeMs,
         from: NodeId,
@@ -331,10 +333,11 @@ impl Core {
         certificate: Certificate,
     ) -> bool {
         let (height, tip) = self.tracker.executed_tip();
-        let next = block.header.height == height.next() && block.header.parent == tip;
-        let names = (certificate.height, certificate.block) == (block.header.height, block.id());
-        if !next
-            || !names
+        let is_next = block.header.height == height.next() && block.header.parent == tip;
+        let is_for_block =
+            (certificate.height, certificate.block) == (block.header.height, block.id());
+        if !is_next
+            || !is_for_block
             || self.is_outdated
             || !self.has_room()
             || self.tracker.halted().is_some()
@@ -380,8 +383,8 @@ impl Core {
     ) -> Result<Applied, StorageFailed> {
         let height = block.header.height;
         let signed = SignedHeader::of(&block);
-        // A leader can send a good header with a bad body. A certificate for that header is then no
-        // reason to halt.
+        // A leader can send a valid header with a tampered body. Do not report such a header to the
+        // tracker as refused, or a later certificate for it would halt this validator.
         let is_altered = executed.is_err() && !self.tracker.is_intact(&block);
 
         let refusal = match executed {

@@ -57,19 +57,19 @@ pub async fn run_watchdog<RT: AsyncRuntime>(
     now: impl Fn() -> TimeMs + Send,
 ) {
     let mut transfers = 0_u32;
-    let mut last = now();
+    let mut last_transfer_at = now();
     while let Some(stalled_ms) = watchdog
         .upgrade()
         .map(|watchdog| watchdog.stalled_ms(now()))
     {
-        if now().since_ms(last) >= BACKOFF_RESET_MS {
+        if now().since_ms(last_transfer_at) >= BACKOFF_RESET_MS {
             transfers = 0;
         }
 
         let steps_down = stalled_ms >= STALL_TIMEOUT.delay_ms(transfers) && group.is_leader();
         if steps_down {
             transfers = transfers.saturating_add(1);
-            last = now();
+            last_transfer_at = now();
             tracing::warn!(group = %group.id(), "validator stalled, possibly on disk I/O; transferring leadership");
             group.step_down(STEP_DOWN_MAX).await;
         }

@@ -18,17 +18,21 @@ use crate::wire::GetBranch;
 
 /// Timeout for all validator-set proofs of one peer.
 pub(super) const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of recoveries that one peer can make this node hold.
+/// Maximum number of recoveries that this node accepts in one peer's branch.
 const RECOVERIES_MAX: usize = 1_024;
 /// Maximum encoded size of the recoveries that one peer proves. A signer chooses how many blocks
 /// its recovery lists.
 const RECOVERIES_BYTES_MAX: usize = 4 << 20;
-/// The distances at which to look for an epoch that both branches share. Most forks are recent.
+/// How many epochs to go back, in turn, when looking for an epoch that both branches share. Most
+/// forks are recent.
 const EPOCHS_BACK: [u32; 4] = [0, 4, 64, u32::MAX];
 
 /// Returns what `peer` says about its chain, or `None` if it does not answer.
 pub(super) async fn ask_status(control: &Control, peer: PeerId) -> Option<BranchStatus> {
-    call(control, peer, GetBranch).await.ok()
+    call(control, peer, GetBranch)
+        .await
+        .inspect_err(|error| tracing::debug!(%peer, %error, "branch status request failed"))
+        .ok()
 }
 
 /// Returns the branch that `status` names, or `None` if `peer` does not prove it.
@@ -48,20 +52,20 @@ pub(super) async fn fetch(
         }));
     }
 
-    let here = own_place(ledger)?;
-    let mut starts = vec![ledger.reader().authority(here)?];
+    let current_place = own_place(ledger)?;
+    let mut starts = vec![ledger.reader().authority(current_place)?];
     for back in EPOCHS_BACK {
         starts.push(
             ledger
                 .reader()
-                .authority((Epoch(here.0.0.saturating_sub(back)), Round(0)))?,
+                .authority((Epoch(current_place.0.0.saturating_sub(back)), Round(0)))?,
         );
     }
     starts.dedup_by_key(|start| start.place());
 
     let search = async {
         for start in starts {
-            let extends_own_chain = start.place() == here;
+            let extends_own_chain = start.place() == current_place;
             let proven = prove(ledger.control(), peer, &own, start).await;
             if let Some(branch) = proven.filter(|branch| branch.id() == status.branch) {
                 return Some(PeerBranch {
@@ -104,14 +108,14 @@ async fn prove(
     let own_count = points.len();
 
     while points.len() <= RECOVERIES_MAX {
-        let known = authority.place();
-        let shown = validator_set_proof::ask(control, peer, known).await?;
-        authority = shown.verify(authority).ok()?;
+        let start_place = authority.place();
+        let proof = validator_set_proof::ask(control, peer, start_place).await?;
+        authority = proof.verify(authority).ok()?;
 
-        let verified = shown
+        let verified = proof
             .validator_set_changes
             .iter()
-            .skip_while(|change| change.leads_to() <= known);
+            .skip_while(|change| change.leads_to() <= start_place);
         points.extend(verified.filter_map(BranchPoint::of));
         if !may_hold(points.get(own_count..)?) {
             tracing::warn!(
@@ -123,10 +127,10 @@ async fn prove(
             return None;
         }
 
-        if shown.certificate.is_some() {
+        if proof.certificate.is_some() {
             return Some(Branch(points));
         }
-        if authority.place() == known {
+        if authority.place() == start_place {
             break;
         }
     }

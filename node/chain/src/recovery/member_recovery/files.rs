@@ -96,7 +96,8 @@ pub fn ask(dir: &Path, action: Action, is_running: impl Fn() -> bool) -> Result<
     private_file::save(&dir.join(REQUEST_FILE), &Request { sent, action })?;
 
     let error = loop {
-        // A node may answer and then stop, so check it first.
+        // Check whether the node runs before looking for the answer, because it may answer and then
+        // stop.
         let was_running = is_running();
         if let Some(answer) =
             take::<Answer>(&dir.join(ANSWER_FILE)).filter(|answer| answer.sent == sent)

@@ -22,12 +22,12 @@ use crate::sync::snapshot_trust::{KnownMember, known_members, unconfirmed_operat
 /// Interval of the comparison while no blocks arrive, or while a member is on another branch or
 /// lacks the member list.
 const TROUBLED_INTERVAL_MS: u64 = 3_000;
-/// An idle ledger makes a block every 5 s.
+/// Time without a block after which the chain counts as silent, in ms. An idle ledger produces a
+/// block every 5 s.
 const SILENCE_MS: u64 = 6_000;
-/// The time in which a guest that has dialled this node must name and prove its branch, besides
-/// the round trip.
+/// Time for an inbound guest to report and prove its branch, in addition to the round-trip timeout.
 const GUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// Maximum number of addresses that outlive an abandoned ledger.
+/// Maximum number of member addresses that are saved when the ledger is abandoned.
 const CONTACTS_MAX: usize = 32;
 
 /// Decides when to compare the branches.
@@ -43,8 +43,8 @@ impl ForkWatch {
     /// Compares the branches if that is due, if a member has connected, or if the member list has
     /// changed.
     pub(super) async fn step(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
-        // A block may have become final just after a recovery was accepted. The owner must then
-        // decide.
+        // A block that the accepted recovery drops may have become final just after its acceptance.
+        // Withdraw the acceptance in that case, so that the owner decides.
         let store = ledger.trust().branch();
         if !store.is_ledger_abandoned() && drops_tip(ledger, &store.record().branch)? {
             let applied = Branch::of(&ledger.reader().store().validator_set_changes()?);
@@ -75,7 +75,8 @@ impl ForkWatch {
             .filter(|member| !member.is_leaving && Some(member.node) != me)
             .map(|member| (member.node, member.name.clone()))
             .collect();
-        // A node that is still joining would take its own record for that of another member.
+        // Skip this while the node is still joining. It would mistake its own record for another
+        // member's.
         if me.is_some() {
             ledger
                 .trust()
@@ -108,7 +109,8 @@ impl ForkWatch {
         let interval_ms = if is_troubled {
             TROUBLED_INTERVAL_MS
         } else {
-            // Blocks arrive on both sides of a fork.
+            // Compare periodically even if blocks arrive, because they arrive on both sides of a
+            // fork.
             ledger.reader().roster().survey_interval_ms()
         };
 
@@ -127,8 +129,8 @@ impl ForkWatch {
 
 /// Applies the fork choice rule to all peers. Returns whether any of them names another branch.
 ///
-/// The members are judged first, so that a guest cannot delay that. A guest may have joined while
-/// this node was away.
+/// The members are judged first, so that a slow guest cannot delay the verdict. Guests count too,
+/// because a guest may be a member that joined while this node was offline.
 pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError> {
     let before = ledger.trust().branch().id();
     let (has_disagreement, guests) = tokio::join!(
@@ -163,7 +165,8 @@ async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, 
 
     let mut requests = Vec::new();
     for guest in ledger.control().guests() {
-        // A new member's contacts are guests to it, and must prove the whole history.
+        // Give outbound guests more time. A new member sees its contacts as guests, and they must
+        // prove the whole history.
         let limit = if guest.direction == Direction::Inbound {
             GUEST_TIMEOUT + guest.round_trip_timeout
         } else {
@@ -180,7 +183,7 @@ async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, 
         .collect()
 }
 
-/// Like [`compare`], for the members and these branches of guests.
+/// Like [`compare`], but for the members and the given branches of guests.
 async fn compare_with(
     ledger: &LedgerHandle,
     guests: Vec<PeerBranch>,
@@ -210,16 +213,7 @@ async fn compare_with(
             && theirs.status.branch == own_id
         {
             confirmed.insert(node);
-            ledger
-                .trust()
-                .branch()
-                .acks()
-                .on_report(node, theirs.status.height);
-            ledger.trust().branch().update(|record| {
-                record
-                    .pending_removals
-                    .on_report(node, theirs.status.height)
-            });
+            record_height(ledger, node, theirs.status.height);
         }
         if node.is_some() || known.contains(&peer) {
             witnesses.push(theirs.clone());
@@ -247,6 +241,27 @@ async fn compare_with(
         members: &witnesses,
     };
 
+    let me = roster.node_of(&ledger.control().local_peer_id());
+    let found_branch_to_follow = apply_verdicts(ledger, &choice, me, others)?;
+    Ok(found_branch_to_follow || has_disagreement)
+}
+
+/// Records that the member `node` has reported block `height` on this node's branch. This
+/// acknowledges the member list and the removals up to that block.
+fn record_height(ledger: &LedgerHandle, node: NodeId, height: Height) {
+    let store = ledger.trust().branch();
+    store.acks().on_report(node, height);
+    store.update(|record| record.pending_removals.on_report(node, height));
+}
+
+/// Judges each peer's branch. Follows the first one that the fork choice rule accepts, and returns
+/// `true`. If there is none, publishes the warnings and the questions for the owner.
+fn apply_verdicts(
+    ledger: &LedgerHandle,
+    choice: &ForkChoice<'_>,
+    me: Option<NodeId>,
+    branches: Vec<(Option<NodeId>, PeerBranch)>,
+) -> Result<bool, RecoverError> {
     let members = ledger.reader().read(query::members)?;
     let name_of = |node: NodeId| {
         members
@@ -254,26 +269,25 @@ async fn compare_with(
             .find(|member| member.node == node)
             .map(|member| &member.name)
     };
-    let own_name = roster
-        .node_of(&ledger.control().local_peer_id())
-        .and_then(name_of);
+    let own_name = me.and_then(name_of);
 
     let mut warnings = BTreeMap::new();
     let mut undecided = Vec::new();
-    for (node, theirs) in others {
+    for (node, theirs) in branches {
         let member = node.and_then(|node| Some((node, name_of(node)?)));
         match (choice.judge(&theirs), member) {
             (ForkVerdict::Follow(branch), _) => {
                 follow(ledger, branch, Consent::Missing)?;
                 return Ok(true);
             }
-            // A removed machine must not be able to stop this node, or to ask for consent.
+            // Ignore non-members. A removed machine must not be able to stop this node, or to ask
+            // for consent.
             (ForkVerdict::NoFork, _) | (_, None) => {}
             (ForkVerdict::Stay, Some((node, name))) => {
-                drop(warnings.insert(node, other_branch_warning(name)))
+                warnings.insert(node, other_branch_warning(name));
             }
             (ForkVerdict::Unauthorised, Some((node, name))) => {
-                drop(warnings.insert(node, consent_warning(name)))
+                warnings.insert(node, consent_warning(name));
             }
             (ForkVerdict::Stop(recovery), Some((node, name))) => {
                 let question = if choice.is_halted {
@@ -288,7 +302,7 @@ async fn compare_with(
     }
 
     ledger.trust().branch().set_forks(warnings, undecided);
-    Ok(has_disagreement)
+    Ok(false)
 }
 
 fn question(name: &MemberName, own_name: Option<&MemberName>) -> String {
@@ -442,7 +456,8 @@ fn follow(ledger: &LedgerHandle, branch: Branch, consent: Consent) -> Result<(),
     let keeps_blocks = branch.0.starts_with(&applied.0)
         && !drops_tip(ledger, &branch)?
         && (!is_halted || branch.keeps(tip.round, tip.block));
-    // The node has halted or got a block since the verdict. The next comparison asks the owner.
+    // The node has halted or received a block since the verdict, so following would now undo
+    // blocks. The next comparison asks the owner.
     if !keeps_blocks && consent == Consent::Missing {
         return Ok(());
     }

@@ -1,8 +1,8 @@
 //! Fork detection on a public network: finds a restart by the operators that drops this node's last
 //! block, or that ends the fork at which this node has halted.
 //!
-//! The observer follows every other restart by itself. It cannot follow this one, so it receives no
-//! more blocks.
+//! The observer follows every other restart automatically. It cannot follow a restart of these two
+//! kinds without its owner's consent, so it receives no more blocks.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(super) struct RestartWatch {
     attempt: usize,
     asked_at: TimeMs,
     /// The restart that has stopped this node.
-    found: Option<BranchPoint>,
+    blocking_restart: Option<BranchPoint>,
 }
 
 impl RestartWatch {
@@ -39,7 +39,7 @@ impl RestartWatch {
             peers,
             attempt: 0,
             asked_at: clock::monotonic(),
-            found: None,
+            blocking_restart: None,
         }
     }
 
@@ -62,13 +62,13 @@ impl RestartWatch {
         };
 
         let authority = ledger.reader().current_authority()?;
-        let Some(shown) = validator_set_proof::ask(ledger.control(), peer, authority.place()).await
+        let Some(proof) = validator_set_proof::ask(ledger.control(), peer, authority.place()).await
         else {
             return Ok(());
         };
         let Some(restart) = ledger
             .reader()
-            .read(|state| shown.restart_by_operators(authority, state))?
+            .read(|state| proof.restart_by_operators(authority, state))?
         else {
             return Ok(());
         };
@@ -84,7 +84,7 @@ impl RestartWatch {
              lack, run `mesh30k node recover --accept`",
             restart.last, tip.height
         );
-        if self.found.is_none() {
+        if self.blocking_restart.is_none() {
             tracing::error!("{question}");
         }
 
@@ -95,21 +95,25 @@ impl RestartWatch {
                 question,
             }],
         );
-        self.found = Some(restart);
+        self.blocking_restart = Some(restart);
         Ok(())
     }
 
     /// Abandons the ledger for the restart that has stopped this node, because its owner says so.
     pub(super) async fn accept(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
-        // The restart may be only seconds old.
+        // Ask now, because the restart may be too recent for `step` to have found it.
         for _ in 0..ACCEPT_ATTEMPTS {
-            if self.found.is_none() {
+            if self.blocking_restart.is_none() {
                 self.ask_next(ledger).await?;
             }
         }
-        let restart = self.found.take().ok_or(Refusal::NothingToAccept)?;
+        let restart = self
+            .blocking_restart
+            .take()
+            .ok_or(Refusal::NothingToAccept)?;
 
-        // The branches of a fork may part before any block.
+        // Stop trusting a checkpoint that the restart undoes. After a fork, that may be any
+        // checkpoint, because the branches may have diverged at any block.
         let is_forked = ledger.halt_state().is_forked();
         let checkpoint = ledger
             .trust()
@@ -119,7 +123,8 @@ impl RestartWatch {
             record.undone_checkpoint = checkpoint
                 .map(|checkpoint| checkpoint.block)
                 .or(record.undone_checkpoint);
-            // Other nodes may still serve the undone blocks.
+            // Record the restart, so that this node refuses the undone blocks. Other nodes may
+            // still serve them.
             record.branch.0.push(restart);
             record.abandon_ledger();
         });

@@ -100,7 +100,7 @@ pub(crate) async fn serve(
             Action::Recover {
                 is_forced,
                 confirmed,
-            } => handle(&ledger, &account_key, is_forced, confirmed, &orders)
+            } => plan_or_recover(&ledger, &account_key, is_forced, confirmed, &orders)
                 .await
                 .map(Reply::Plan),
             Action::Accept(name) => {
@@ -136,7 +136,7 @@ fn with_causes(error: &(dyn Error + 'static)) -> String {
         .join(": ")
 }
 
-async fn handle(
+async fn plan_or_recover(
     ledger: &LedgerHandle,
     account_key: &SecretKey,
     is_forced: bool,
@@ -219,9 +219,9 @@ async fn restart(
     let is_sole = ledger
         .reader()
         .read(|state| is_sole_authority(state, account_key.public()))?;
-    let me = seat
-        .filter(|_| is_sole)
-        .ok_or(RecoverAloneError::NotSoleAuthority)?;
+    let (Some(me), true) = (seat, is_sole) else {
+        return Err(RecoverAloneError::NotSoleAuthority.into());
+    };
     if !is_fenced && !is_forced {
         return Err(Refusal::NotFenced.into());
     }
@@ -255,27 +255,27 @@ async fn execute(
     };
     orders.send(order).await.map_err(|_| RecoverError::Closed)?;
     applied.await.map_err(|_| RecoverError::Closed)??;
-    // The recovery is stored either way. Other nodes follow it only once the survivor has certified
-    // a block.
+    // Wait for the first block, because other nodes follow the recovery only once the survivor has
+    // certified one. A timeout is not an error: the recovery is already stored.
     tokio::time::timeout(FIRST_BLOCK_TIMEOUT, ledger.reader().finals().changed())
         .await
         .ok();
     Ok(())
 }
 
-/// Waits until no block has arrived for `silence_ms`. Fails with `working` if the validators make a
-/// new one.
+/// Waits until no block has arrived for `silence_ms`. Returns the error `working` if the validators
+/// produce a new block meanwhile.
 async fn wait_for_stall(
     ledger: &LedgerHandle,
     silence_ms: u64,
     working: Refusal,
 ) -> Result<(), Refusal> {
-    let asked = TimeMs(clock::wall_ms());
+    let asked_at = TimeMs(clock::wall_ms());
     let started = clock::monotonic();
-    let first = ledger.reader().tip().height;
+    let start_height = ledger.reader().tip().height;
     while ledger.reader().still_ms() < silence_ms {
         let tip = ledger.reader().tip();
-        if tip.height > first && tip.time >= asked {
+        if tip.height > start_height && tip.time >= asked_at {
             return Err(working);
         }
         if clock::monotonic().since_ms(started) > CATCH_UP_MAX_MS {

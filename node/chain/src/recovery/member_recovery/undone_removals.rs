@@ -26,12 +26,12 @@ use crate::handle::LedgerHandle;
 use crate::health::stall_diagnostics::NO_PROGRESS_MS;
 use crate::recovery::branch_store::{BranchRecord, Removal};
 
-/// Bounds the time for which validators that leave out a transaction can delay
-/// `mesh30k node recover`.
+/// Timeout for each submission. Without it, validators that censor a transaction could block
+/// `mesh30k node recover`, which runs in the same task.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the removals on this node's ledger, which leaves the branch `own` for `accepted`.
-/// Blocks.
+/// Returns the removals on this node's ledger, before the node switches from the branch `own` to
+/// `accepted`. Blocks.
 pub(super) fn collect(
     ledger: &LedgerHandle,
     own: &Branch,
@@ -207,7 +207,7 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
 /// call tries again.
 async fn revoke_invitations(ledger: &LedgerHandle) -> Result<(), StateError> {
     let wallet = ledger.wallet();
-    // The roster follows the state a moment later, so read the state.
+    // Read the state and not the roster, which is updated slightly later.
     let operators = ledger.reader().read(query::operators)?.keys;
     let members = ledger.reader().read(query::members)?;
     if members
@@ -223,7 +223,8 @@ async fn revoke_invitations(ledger: &LedgerHandle) -> Result<(), StateError> {
             ));
         }
 
-        // Another operator may be faster, so the state decides and not the outcomes.
+        // Ignore the outcomes and check the state below, because another operator may have revoked
+        // an invitation first.
         tokio::time::timeout(SUBMIT_TIMEOUT, join_all(revocations))
             .await
             .ok();

@@ -80,7 +80,7 @@ impl SponsorQueue {
 
 /// Processes sponsorship requests sequentially.
 pub(crate) struct SponsorService {
-    asked: mpsc::Receiver<PendingRequest>,
+    requests: mpsc::Receiver<PendingRequest>,
     limiter: Arc<Mutex<SponsorRateLimiter>>,
     ledger: LedgerHandle,
     /// The key of the validator's account, which pays the fees.
@@ -89,12 +89,12 @@ pub(crate) struct SponsorService {
 
 impl SponsorService {
     pub(crate) fn new(
-        asked: mpsc::Receiver<PendingRequest>,
+        requests: mpsc::Receiver<PendingRequest>,
         ledger: LedgerHandle,
         key: SecretKey,
     ) -> Self {
         Self {
-            asked,
+            requests,
             limiter: Arc::default(),
             ledger,
             key,
@@ -108,7 +108,7 @@ impl SponsorService {
             request,
             reply,
             pass,
-        }) = self.asked.recv().await
+        }) = self.requests.recv().await
         {
             let ledger = self.ledger.clone();
             let examined = self.examine(peer, request).await;
@@ -118,8 +118,8 @@ impl SponsorService {
             // bounds the number of concurrent dial-backs.
             supervise::spawn("sponsoring", async move {
                 let answer = match examined {
-                    Ok(Examined::Earned(asker, signed)) => {
-                        pay(&ledger, &limiter, &asker, *signed).await
+                    Ok(Examined::Approved(requester, signed)) => {
+                        pay(&ledger, &limiter, &requester, *signed).await
                     }
                     Ok(Examined::Pending(id)) => Ok(SponsorAnswer::Sponsored(id)),
                     Ok(Examined::MoreWorkRequired { tries }) => {
@@ -180,7 +180,7 @@ impl SponsorService {
             return Err(Rejection::Replayed { found, expected }.into());
         }
 
-        let terms = self.ledger.reader().read(terms)?;
+        let limits = self.ledger.reader().read(read_limits)?;
         let quota = quota(&self.ledger)?;
         locked(&self.limiter).check_quota(clock::monotonic(), quota)?;
 
@@ -193,7 +193,7 @@ impl SponsorService {
             .ok_or(SponsorError::Relayed)?;
         let prefix = AddressPrefix::of(&info.address);
         let tries = solution.map_or(0, |solution| solution.tries);
-        let taken = locked(&self.limiter).take(clock::monotonic(), prefix, tries, terms);
+        let taken = locked(&self.limiter).take(clock::monotonic(), prefix, tries, limits);
         match taken {
             Ok(()) => {}
             Err(Declined::MoreWorkRequired { tries }) => {
@@ -211,17 +211,17 @@ impl SponsorService {
             .read(|state| check(state, now, &signed, oracle))?;
         verdict?;
 
-        if terms.tries > 0 {
+        if limits.tries > 0 {
             check_work(&self.ledger, &signed.tx, solution, now).await?;
         }
-        Ok(Examined::Earned(info, signed))
+        Ok(Examined::Approved(info, signed))
     }
 }
 
 enum Examined {
     /// The request is approved. Holds the requesting peer and the transaction, now signed by the
     /// sponsor.
-    Earned(PeerInfo, Box<SignedTransaction>),
+    Approved(PeerInfo, Box<SignedTransaction>),
     /// An earlier attempt with this id is waiting for a block.
     Pending(TxId),
     MoreWorkRequired {
@@ -229,8 +229,9 @@ enum Examined {
     },
 }
 
-/// Returns the id of a pending transaction with the sender, nonce and operation of `tx`. A node that
-/// has missed an answer signs again, with a new expiry time and usually another sponsor.
+/// Returns the id of a pending transaction with the same sender, nonce and operation as `tx`. A
+/// node that has missed the answer signs its request again, with a new expiry time and usually
+/// another sponsor.
 fn pending_attempt(ledger: &LedgerHandle, tx: &Transaction) -> Option<TxId> {
     let pool = ledger.transactions().pool();
     let pending = pool.get(&tx.account, tx.nonce)?;
@@ -252,10 +253,10 @@ fn quota(ledger: &LedgerHandle) -> Result<u64, StateError> {
 async fn pay(
     ledger: &LedgerHandle,
     limiter: &Mutex<SponsorRateLimiter>,
-    asker: &PeerInfo,
+    requester: &PeerInfo,
     signed: SignedTransaction,
 ) -> Result<SponsorAnswer, SponsorError> {
-    check_addresses(ledger, asker, &signed.tx).await?;
+    check_addresses(ledger, requester, &signed.tx).await?;
     if let Some(id) = pending_attempt(ledger, &signed.tx) {
         return Ok(SponsorAnswer::Sponsored(id));
     }
@@ -272,7 +273,7 @@ async fn pay(
     }
 }
 
-fn terms(state: &dyn StateRead) -> Result<SponsorLimits, StateError> {
+fn read_limits(state: &dyn StateRead) -> Result<SponsorLimits, StateError> {
     let parameters = query::parameters(state)?;
     let per_prefix = parameters.get(Parameter::RegistrationsPerPrefix);
     Ok(SponsorLimits::new(
@@ -291,8 +292,8 @@ async fn check_work(
 ) -> Result<(), SponsorError> {
     let solution = solution.ok_or(SponsorError::NoSolution)?;
     let height = solution.height;
-    let known = ledger.reader().store().block(height)?;
-    let block = known.ok_or(SponsorError::UnknownBlock { height })?.block;
+    let stored = ledger.reader().store().block(height)?;
+    let block = stored.ok_or(SponsorError::UnknownBlock { height })?.block;
 
     let age_ms = now.since_ms(block.header.time);
     if age_ms > PUZZLE_MAX_AGE_MS {
@@ -323,10 +324,10 @@ async fn check_work(
 /// attestation that the node is reachable.
 async fn check_addresses(
     ledger: &LedgerHandle,
-    asker: &PeerInfo,
+    requester: &PeerInfo,
     tx: &Transaction,
 ) -> Result<(), SponsorError> {
-    let (peer, named) = match &tx.op {
+    let (peer, declared) = match &tx.op {
         Operation::RegisterHost(RegisterHost {
             node: Some(node), ..
         }) => (
@@ -345,8 +346,13 @@ async fn check_addresses(
         _ => return Ok(()),
     };
 
-    let addresses: Vec<Multiaddr> = named.iter().filter_map(|text| text.parse().ok()).collect();
-    if named.is_empty() || (peer == Some(asker.peer) && dial_back(asker, &addresses).await) {
+    let addresses: Vec<Multiaddr> = declared
+        .iter()
+        .filter_map(|text| text.parse().ok())
+        .collect();
+    if declared.is_empty()
+        || (peer == Some(requester.peer) && dial_back(requester, &addresses).await)
+    {
         return Ok(());
     }
     Err(SponsorError::Unreachable)

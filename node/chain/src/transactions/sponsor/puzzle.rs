@@ -45,11 +45,11 @@ impl Puzzle {
     /// Solves the puzzle in `tries` attempts on average, blocking the calling thread. A typical
     /// machine makes about 100 attempts per second.
     pub fn solve(&self, height: Height, tries: u64) -> Solution {
-        let mut machine = PuzzleHasher::new();
+        let mut hasher = PuzzleHasher::new();
         let mut hits = [0; HITS];
         let mut number = 0_u64;
         for hit in &mut hits {
-            while machine.try_one(self, number) > threshold(tries) {
+            while hasher.try_one(self, number) > threshold(tries) {
                 number = number.wrapping_add(1);
             }
             *hit = number;
@@ -65,12 +65,12 @@ impl Puzzle {
     /// Returns whether the solution meets its claimed difficulty. An invalid solution usually fails
     /// at its first hash.
     pub fn is_solved_by(&self, solution: &Solution) -> bool {
-        let mut machine = PuzzleHasher::new();
+        let mut hasher = PuzzleHasher::new();
         solution.hits.is_sorted_by(|one, next| one < next)
             && solution
                 .hits
                 .iter()
-                .all(|hit| machine.try_one(self, *hit) <= threshold(solution.tries))
+                .all(|hit| hasher.try_one(self, *hit) <= threshold(solution.tries))
     }
 }
 

@@ -97,17 +97,17 @@ impl SponsorRateLimiter {
         now: TimeMs,
         prefix: AddressPrefix,
         tries: u64,
-        terms: SponsorLimits,
+        limits: SponsorLimits,
     ) -> Result<(), Declined> {
         self.forget(now);
         let count = self.of_prefix.get(&prefix).copied().unwrap_or(0);
-        if terms.per_prefix > 0 && count >= terms.per_prefix {
+        if limits.per_prefix > 0 && count >= limits.per_prefix {
             return Err(Declined::Prefix {
                 prefix,
-                limit: terms.per_prefix,
+                limit: limits.per_prefix,
             });
         }
-        let needed = terms.tries.saturating_mul(self.difficulty_factor(now));
+        let needed = limits.tries.saturating_mul(self.difficulty_factor(now));
         if tries < needed {
             return Err(Declined::MoreWorkRequired { tries: needed });
         }

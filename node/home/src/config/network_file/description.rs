@@ -17,8 +17,9 @@ use super::error::NetworkFileError;
 pub(super) const ADDRESSES_MAX: usize = 64;
 /// Clock skew tolerated when checking whether the network has started.
 const CLOCK_SKEW_MS: u64 = 60_000;
-/// Time for which a block proves who the operators are: 90 days. A new node cannot know of a later
-/// replacement, so this limits how long replaced operators can sign a file that it accepts.
+/// How long a proof of the operators stays valid: 90 days. A new node cannot know whether the
+/// operators were replaced later. This limits how long former operators can sign a file that the
+/// node accepts.
 const OPERATORS_TRUSTED_MS: u64 = 90 * 24 * 3_600_000;
 
 /// The signed part of a network file.
@@ -98,7 +99,7 @@ impl NetworkDescription {
         self.expires.into_iter().chain(self.latest_expiry()).min()
     }
 
-    /// Returns the block after which the signers were the operators.
+    /// Returns the height of the block that proves the operators, or 0 for the genesis operators.
     pub(super) fn operators_height(&self) -> Height {
         self.operators_proof
             .as_ref()
@@ -109,7 +110,7 @@ impl NetworkDescription {
         self.bootstrap.iter().flat_map(|node| &node.addresses)
     }
 
-    pub(super) fn is_open(&self, now: TimeMs) -> Result<(), NetworkFileError> {
+    pub(super) fn check_joinable(&self, now: TimeMs) -> Result<(), NetworkFileError> {
         // Check the network's end date before the file's expiry. An ended network's file eventually
         // expires too, but only the `Ended` error names the successor.
         if let Some(at) = self.ends.filter(|at| now >= *at) {

@@ -5,8 +5,8 @@
 //! too. Later versions can therefore add fields, but an attacker cannot.
 //!
 //! The `contacts` are not signed. A validator that serves the file lists the current validators
-//! there, because they may have been seated, or may have moved, after the edition was signed. A
-//! false contact can only withhold blocks, because a node verifies all that it receives.
+//! there, because validators may have been added or changed address since the edition was signed. A
+//! false contact can only withhold blocks, because a node verifies everything that it receives.
 
 mod description;
 mod error;
@@ -201,8 +201,7 @@ impl NetworkFile {
         addresses
     }
 
-    /// Returns this edition with other contacts, as many as a file may have. The signatures stay
-    /// valid.
+    /// Replaces the contacts, dropping any above the limit. The signatures stay valid.
     #[must_use]
     pub fn with_contacts(mut self, contacts: impl IntoIterator<Item = String>) -> Self {
         self.envelope.contacts = contacts
@@ -321,12 +320,12 @@ impl NetworkFile {
     /// file has expired, or the protocol version is too new.
     pub fn verify(&self, now: TimeMs) -> Result<(), NetworkFileError> {
         self.verify_signatures()?;
-        self.description.is_open(now)
+        self.description.check_joinable(now)
     }
 
     /// Checks that this file may replace the trusted file `known`. It must be identical, a later
-    /// edition, or signed by operators who came into office later. Their edition number does not
-    /// matter, because the replaced operators could have used the highest one.
+    /// edition, or signed by newer operators. In the last case the edition number is ignored,
+    /// because the former operators could have used the highest possible number.
     ///
     /// # Errors
     /// [`NetworkFileError::Foreign`], [`NetworkFileError::EarlierOperators`],
@@ -375,11 +374,12 @@ impl NetworkFile {
         let message = self.signing_hash();
         let operators = &self.operators.keys;
         let mut valid = self.envelope.signatures.clone();
-        valid.retain(|one| {
-            operators.contains(&one.key) && verify(&one.key, message.as_bytes(), &one.signature)
+        valid.retain(|signed| {
+            operators.contains(&signed.key)
+                && verify(&signed.key, message.as_bytes(), &signed.signature)
         });
-        valid.sort_by_key(|one| one.key);
-        valid.dedup_by_key(|one| one.key);
+        valid.sort_by_key(|signed| signed.key);
+        valid.dedup_by_key(|signed| signed.key);
         valid
     }
 }

@@ -34,7 +34,9 @@ impl ActiveHostKey {
                 .ok()?;
             keys.host(public)
         });
-        found.map(|key| self.0.store(Arc::new(key))).is_some()
+        let Some(key) = found else { return false };
+        self.0.store(Arc::new(key));
+        true
     }
 }
 

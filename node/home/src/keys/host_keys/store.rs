@@ -57,8 +57,12 @@ impl HostKeys {
     /// files.
     pub fn reload(&self) -> Result<(), IdentityError> {
         let mut later = self.later.write();
-        let known = later.last().map_or(1, |newest| newest.number());
-        for number in self.numbers()?.into_iter().filter(|number| *number > known) {
+        let newest_loaded = later.last().map_or(1, |newest| newest.number());
+        for number in self
+            .numbers()?
+            .into_iter()
+            .filter(|number| *number > newest_loaded)
+        {
             let path = self.path(number);
             later.push(Arc::new(Generation::new(
                 number,

@@ -71,7 +71,7 @@ impl KeyFile {
         let cipher = file.cipher(passphrase)?;
         let payload = Payload {
             msg: seed,
-            aad: &file.bound(),
+            aad: &file.associated_data(),
         };
         file.ciphertext = cipher
             .encrypt(Nonce::from_slice(nonce), payload)
@@ -86,7 +86,7 @@ impl KeyFile {
 
         let payload = Payload {
             msg: &self.ciphertext,
-            aad: &self.bound(),
+            aad: &self.associated_data(),
         };
         let opened = cipher
             .decrypt(Nonce::from_slice(&self.nonce), payload)
@@ -138,19 +138,19 @@ impl KeyFile {
 
     /// Returns the AEAD associated data. It makes any change to the KDF parameters, public key or
     /// account detectable.
-    fn bound(&self) -> Vec<u8> {
-        let mut bound = b"mesh30k key file".to_vec();
+    fn associated_data(&self) -> Vec<u8> {
+        let mut associated_data = b"mesh30k key file".to_vec();
         for number in [
             self.version,
             self.kdf.memory_kib,
             self.kdf.passes,
             self.kdf.lanes,
         ] {
-            bound.extend(number.to_le_bytes());
+            associated_data.extend(number.to_le_bytes());
         }
-        bound.extend(self.public);
-        bound.extend(self.account.iter().flat_map(|account| account.0));
-        bound
+        associated_data.extend(self.public);
+        associated_data.extend(self.account.iter().flat_map(|account| account.0));
+        associated_data
     }
 }
 

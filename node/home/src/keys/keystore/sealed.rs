@@ -2,8 +2,8 @@
 //!
 //! This is the STREAM construction over ChaCha20-Poly1305. Each stream has its own key, each
 //! record's nonce is its number, and an empty record ends the stream. A reader therefore detects
-//! changed, reordered and missing records. Without a passphrase, the key follows from the header:
-//! the stream detects damage, but is not secret.
+//! changed, reordered and missing records. Without a passphrase, the key is the salt in the header,
+//! so the stream detects damage but is not secret.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -17,7 +17,7 @@ use super::passphrase::Passphrase;
 const MAGIC: &[u8] = b"mesh30k backup 2\n";
 /// The version in [`MAGIC`].
 const VERSION: u32 = 2;
-/// Part of the format, unlike [`Kdf::standard`], which may change.
+/// These parameters are part of the backup format and must not change, unlike [`Kdf::standard`].
 const KDF: Kdf = Kdf {
     memory_kib: 19_456,
     passes: 2,

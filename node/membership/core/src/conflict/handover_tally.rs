@@ -1,7 +1,7 @@
 //! Majority vote on the records that voters hand over from an earlier conflict log.
 //!
-//! Old findings cannot be checked again, because host keys rotate and the jobs are gone. A majority
-//! of the voters could elect any coordinator, so its word gives it no new power.
+//! Old findings cannot be checked again, because host keys rotate and the jobs are gone. Trusting a
+//! majority of the voters is safe, because that majority could already elect any coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -46,7 +46,8 @@ pub enum IntakeRefusal {
 /// A summary of the conflict log at one instant, used to decide which new conflicts to admit.
 #[derive(Debug, Default)]
 pub struct Intake {
-    held: BTreeSet<(AgentId, ConflictKind)>,
+    /// Agents that are in quarantine, with the kind of conflict that caused it.
+    quarantined: BTreeSet<(AgentId, ConflictKind)>,
     recent: BTreeSet<(AgentId, ConflictKind, Ruling)>,
     /// Receipts that have already been disputed. Receipts are public, so without this set any node
     /// could dispute a receipt again after an operator closed the case.
@@ -66,7 +67,7 @@ impl Intake {
     pub fn new(log: &ConflictLog, now: TimeMs) -> Self {
         let mut intake = Self::default();
         for case in log.cases() {
-            intake.note(
+            intake.record(
                 &case.conflict,
                 now.since_ms(case.conflict.at),
                 case.verdict(),
@@ -86,7 +87,8 @@ impl Intake {
         let receipt = receipt_id(conflict);
         let ruling = conflict.ruling().map(|(verdict, _)| verdict);
 
-        if self.held.contains(&(agent, kind)) || receipt.is_some_and(|id| self.spent.contains(&id))
+        if self.quarantined.contains(&(agent, kind))
+            || receipt.is_some_and(|id| self.spent.contains(&id))
         {
             return Err(IntakeRefusal::Known);
         }
@@ -101,7 +103,7 @@ impl Intake {
             }
         }
 
-        self.note(conflict, 0, ruling);
+        self.record(conflict, 0, ruling);
         Ok(())
     }
 
@@ -129,7 +131,7 @@ impl Intake {
 
     /// Adds a conflict to the counters. `verdict` is the current decision, which may be an
     /// operator's.
-    fn note(&mut self, conflict: &Conflict, age_ms: u64, verdict: Option<ConflictDecision>) {
+    fn record(&mut self, conflict: &Conflict, age_ms: u64, verdict: Option<ConflictDecision>) {
         let count =
             |counter: &mut u32, counts: bool| *counter = counter.saturating_add(u32::from(counts));
         let agent = conflict.agent;
@@ -139,17 +141,17 @@ impl Intake {
         let convicts = conflict.convicts();
         let is_open = verdict.is_none();
         let is_of_today = age_ms < PERIOD_MS;
-        let holds =
+        let quarantines =
             verdict == Some(ConflictDecision::Upheld) && conflict.observation.warrants_quarantine();
 
-        if holds {
-            self.held.insert((agent, kind));
+        if quarantines {
+            self.quarantined.insert((agent, kind));
         }
         if is_open || age_ms < REPEAT_MS {
             self.recent.insert((agent, kind, ruling));
         }
         self.disputed.extend(receipt.map(|id| (id, kind)));
-        if convicts || holds || verdict == Some(ConflictDecision::Released) {
+        if convicts || quarantines || verdict == Some(ConflictDecision::Released) {
             self.spent.extend(receipt);
         }
 

@@ -88,7 +88,7 @@ pub struct ConflictLog {
     newest: BTreeMap<u64, u64>,
     /// The case numbers by conflict hash, for deduplication. A conflict can arrive twice, because
     /// the coordinator retries a Raft proposal if its result is unknown.
-    known: BTreeMap<Hash, u64>,
+    by_hash: BTreeMap<Hash, u64>,
     quarantine: Quarantine,
     counts: ConflictCounts,
 }
@@ -150,7 +150,7 @@ impl ConflictLog {
                 &mut unclosed,
             );
         }
-        self.settle(position);
+        self.recompute_summary(position);
     }
 
     /// Appends resolutions, each given with its case number. Ignores any that is not a valid
@@ -159,7 +159,7 @@ impl ConflictLog {
         for (number, resolution) in resolutions {
             self.advance_case(number, resolution);
         }
-        self.settle(position);
+        self.recompute_summary(position);
     }
 
     /// Merges a part of the [`Self::history`] of an earlier generation's log.
@@ -174,7 +174,7 @@ impl ConflictLog {
             {
                 continue;
             }
-            let Some(&number) = self.known.get(&Hash::of(&encode(&case.conflict))) else {
+            let Some(&number) = self.by_hash.get(&Hash::of(&encode(&case.conflict))) else {
                 self.add_case(
                     Case {
                         number: self.last().saturating_add(1),
@@ -188,13 +188,13 @@ impl ConflictLog {
                 self.advance_case(number, resolution);
             }
         }
-        self.settle(position);
+        self.recompute_summary(position);
     }
 
-    /// Returns whether this log has a case of another log, in that state or a later one.
+    /// Returns whether this log contains the case `other`, in the same state or a later one.
     pub fn covers(&self, other: &Case) -> bool {
         let own = self
-            .known
+            .by_hash
             .get(&Hash::of(&encode(&other.conflict)))
             .and_then(|number| self.case(*number));
         own.is_some_and(|own| {
@@ -225,12 +225,13 @@ impl ConflictLog {
     /// Returns `true` if the receipt's task was already re-executed for this kind of accusation.
     /// The output claimed by the reporter is not compared.
     pub fn has_run(&self, observation: &Observation) -> bool {
-        let charge = |it: &Observation| it.receipt().map(|receipt| (it.kind(), receipt.report));
-        let mut run = self
+        let accusation = |it: &Observation| it.receipt().map(|receipt| (it.kind(), receipt.report));
+        let mut reexecuted = self
             .cases()
             .filter(|case| matches!(case.conflict.finding, Finding::Ran(_)));
-        charge(observation)
-            .is_some_and(|new| run.any(|case| charge(&case.conflict.observation) == Some(new)))
+        accusation(observation).is_some_and(|new| {
+            reexecuted.any(|case| accusation(&case.conflict.observation) == Some(new))
+        })
     }
 
     /// Returns the contiguous records after number `after`. Records from before the retention
@@ -273,14 +274,14 @@ impl ConflictLog {
     fn add_case(&mut self, case: Case, unclosed: &mut usize) {
         let hash = Hash::of(&encode(&case.conflict));
         let is_full = *unclosed >= MAX_UNCLOSED || case.is_open() && self.counts.open >= MAX_OPEN;
-        if self.known.contains_key(&hash)
+        if self.by_hash.contains_key(&hash)
             || case.conflict.observation.is_too_large()
             || is_full && !case.is_closed()
         {
             return;
         }
 
-        self.known.insert(hash, case.number);
+        self.by_hash.insert(hash, case.number);
         self.counts.logged = self.counts.logged.saturating_add(1);
         self.counts.open = self.counts.open.saturating_add(u32::from(case.is_open()));
         *unclosed = unclosed.saturating_add(usize::from(!case.is_closed()));
@@ -330,13 +331,13 @@ impl ConflictLog {
                 return;
             }
             self.newest.remove(&case.number);
-            self.known.remove(&Hash::of(&encode(&case.conflict)));
+            self.by_hash.remove(&Hash::of(&encode(&case.conflict)));
         }
         self.records.remove(&number);
     }
 
     /// Recomputes the quarantine set and the counts from the cases.
-    fn settle(&mut self, position: FencingToken) {
+    fn recompute_summary(&mut self, position: FencingToken) {
         let mut open = 0_u32;
         let mut urgent = 0_u32;
         let mut agents = BTreeSet::new();

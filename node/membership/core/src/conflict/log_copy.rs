@@ -12,7 +12,7 @@ use super::{Case, ConflictLog};
 /// The history of a conflict log, kept until the sector's next generation has inherited it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct LogCopy {
-    /// The latest generation that has the history, except for `unconfirmed`.
+    /// The latest generation whose log contains `history`, apart from the `unconfirmed` records.
     generation: u32,
     /// The number of the newest record that was copied from that generation.
     last: u64,
@@ -23,8 +23,7 @@ pub struct LogCopy {
 
 impl LogCopy {
     /// Copies the log of `generation` if it supersedes this copy, and returns whether it did. A log
-    /// that is being replayed after a restart does not, and neither does one that has yet to
-    /// inherit this copy.
+    /// is skipped while it is being replayed after a restart, or until it has inherited this copy.
     pub fn follow(&mut self, generation: u32, log: &ConflictLog) -> bool {
         let is_newer =
             (generation == self.generation || self.history.is_empty()) && log.last() > self.last;

@@ -67,7 +67,8 @@ pub enum Observation {
 }
 
 impl Observation {
-    /// Returns the observation of a server that has lost the questions with these indexes.
+    /// Creates a [`Self::WorseScore`]. `lost` holds the indexes of the questions that the server
+    /// lost.
     pub fn worse_score(set: AgentName, lost: &[usize]) -> Self {
         let narrow = |number: usize| u16::try_from(number).unwrap_or(u16::MAX);
         let named = lost.iter().take(NAMED_QUESTIONS_MAX);

@@ -96,7 +96,7 @@ pub enum Rule {
 impl Conflict {
     /// Returns the decision of the automatic rules, or `None` if an operator must decide.
     pub fn ruling(&self) -> Option<(ConflictDecision, Rule)> {
-        let (holds, rule) = match (&self.observation, &self.finding) {
+        let (is_upheld, rule) = match (&self.observation, &self.finding) {
             (Observation::Failure { .. }, Finding::Admitted) => (true, Rule::Provenance),
             (
                 Observation::WorseScore { .. } | Observation::NoAnswers { .. },
@@ -123,7 +123,7 @@ impl Conflict {
             _ => return None,
         };
 
-        let decision = if holds {
+        let decision = if is_upheld {
             ConflictDecision::Upheld
         } else {
             ConflictDecision::Dismissed

@@ -138,7 +138,7 @@ impl Breaker {
             .status
             .filter(|status| status.state() != BreakerState::Closed)
         {
-            Some(status) => self.retry(now, status, &signals),
+            Some(status) => self.advance_recovery(now, status, &signals),
             None => {
                 self.failed_probes = 0;
                 trips(&signals.failures)
@@ -152,7 +152,7 @@ impl Breaker {
     }
 
     /// Returns the cause of the next transition of a breaker that is open or half-open, if any.
-    fn retry(
+    fn advance_recovery(
         &mut self,
         now: TimeUs,
         status: BreakerStatus,

@@ -14,8 +14,9 @@ use crate::conflict::ConflictCounts;
 const LISTED_MAX: usize = 128;
 /// Maximum number of breakers, and of silent sectors, in a bulletin.
 const SCOPES_MAX: usize = 1_024;
-/// A change that restricts nothing is delayed by this much for each byte above `SMALL_BYTES`. Such
-/// changes then cost about 20 bytes per second in a mesh of any size.
+/// Rate limit for bulletin changes that do not affect the mode, a breaker or a silent sector. Such
+/// a change is delayed by this much for each byte above `SMALL_BYTES`, and so costs about 20 bytes
+/// per second in a mesh of any size.
 const DELAY_PER_BYTE_US: i64 = 50_000;
 const SMALL_BYTES: usize = 256;
 
@@ -73,7 +74,7 @@ impl HealthBulletin {
                 <= SCOPES_MAX
     }
 
-    /// Returns the hash by which a node names the bulletin that it already has.
+    /// Returns the hash that a node sends to say which bulletin it already has.
     pub fn hash(&self) -> Hash {
         Hash::of(&encode(self))
     }
@@ -97,32 +98,40 @@ impl HealthBulletin {
     /// Returns this bulletin updated by the current `reports` of different hubs.
     ///
     /// The mode, each breaker and each silent sector change only if at least `quorum` reports
-    /// agree. The other fields restrict nothing, and come from the first report with the resulting
+    /// agree. The other fields are informational, and come from the first report with the resulting
     /// mode.
     #[must_use]
     pub fn updated(&self, reports: &[&Self], quorum: usize) -> Self {
-        let mode = vote(self, reports, quorum, |it| it.mode).mode;
+        let mode = vote(self, reports, quorum, |report| report.mode).mode;
         let all = || reports.iter().copied().chain([self]);
 
-        let scopes: BTreeSet<Scope> = all().flat_map(|it| it.breakers.keys().copied()).collect();
+        let scopes: BTreeSet<Scope> = all()
+            .flat_map(|report| report.breakers.keys().copied())
+            .collect();
         let breaker = |scope| {
             Some((
                 scope,
-                *vote(self, reports, quorum, |it| it.state(scope))
+                *vote(self, reports, quorum, |report| report.state(scope))
                     .breakers
                     .get(&scope)?,
             ))
         };
 
-        let mut silent: BTreeSet<SectorId> =
-            all().flat_map(|it| it.silent.iter().copied()).collect();
+        let mut silent: BTreeSet<SectorId> = all()
+            .flat_map(|report| report.silent.iter().copied())
+            .collect();
         silent.retain(|sector| {
-            vote(self, reports, quorum, |it| it.silent.contains(sector))
-                .silent
-                .contains(sector)
+            vote(self, reports, quorum, |report| {
+                report.silent.contains(sector)
+            })
+            .silent
+            .contains(sector)
         });
 
-        let details = all().find(|it| it.mode == mode).unwrap_or(self).clone();
+        let details = all()
+            .find(|report| report.mode == mode)
+            .unwrap_or(self)
+            .clone();
         Self {
             mode,
             breakers: scopes.into_iter().filter_map(breaker).collect(),

@@ -22,7 +22,7 @@ impl ContextPoll {
     /// host agrees if any of its agents reports that hash.
     pub fn of(view: &SectorView, coordinator: NodeId, expected: Hash, now: MeshTimeUs) -> Self {
         let mut votes = BTreeMap::from([(coordinator, true)]);
-        for record in present(view, now) {
+        for record in online_records(view, now) {
             *votes.entry(record.host).or_default() |= record.context == expected;
         }
         let count = |side| {
@@ -53,7 +53,7 @@ impl ContextWatch {
             return suspicions;
         }
 
-        for record in present(view, now) {
+        for record in online_records(view, now) {
             if record.context == expected || record.state == AgentState::Quarantined {
                 continue;
             }
@@ -66,10 +66,10 @@ impl ContextWatch {
 
             // Measure the grace period up to the host's last heartbeat, not up to now. Otherwise a
             // host that crashed before the hash changed would be accused.
-            let heard = view
+            let last_heartbeat_at = view
                 .host(record.host)
                 .map_or(since, |host| host.last_heartbeat.wall.min(now));
-            if heard.since_us(since) >= CONTEXT_GRACE_US {
+            if last_heartbeat_at.since_us(since) >= CONTEXT_GRACE_US {
                 suspicions.push(Suspicion::new(
                     record.agent,
                     Observation::Context {
@@ -83,7 +83,7 @@ impl ContextWatch {
     }
 }
 
-fn present(view: &SectorView, now: MeshTimeUs) -> impl Iterator<Item = &Record> {
+fn online_records(view: &SectorView, now: MeshTimeUs) -> impl Iterator<Item = &Record> {
     view.iter()
         .map(|record| &**record)
         .filter(move |record| view.state(record, now) != AgentState::Offline)

@@ -17,8 +17,8 @@ use crate::lead::{ALIVE_EVERY_US, summary_period_us};
 
 /// Number of half summary intervals without a summary after which a sector counts as silent.
 const SILENT_AFTER_HALVES: i64 = 5;
-/// A sector also counts as silent after three missed announcements. In a large mesh, that is
-/// sooner.
+/// A sector also counts as silent after three missed announcements. In a large mesh, this timeout
+/// is shorter than the one for summaries.
 const UNANNOUNCED_US: i64 = 3 * ALIVE_EVERY_US;
 /// Start-up grace period. It applies to a new sector's first report and to host discovery on a
 /// starting node.
@@ -39,7 +39,7 @@ struct Growth {
 }
 
 impl Growth {
-    fn has_ended(&mut self, now: TimeUs, agents: u32) -> bool {
+    fn update_and_check_stable(&mut self, now: TimeUs, agents: u32) -> bool {
         if agents.saturating_sub(self.agents) > self.agents / GROWTH_ONE_IN || now < self.at {
             *self = Self { agents, at: now };
         }
@@ -103,8 +103,8 @@ impl MeshMonitor {
         if !(-STALL_US..STALL_US).contains(&now.since_us(std::mem::replace(&mut self.polled, now)))
         {
             // This node was suspended or its clock jumped, so restart every sector's silence timer.
-            for heard in self.sectors.values_mut() {
-                heard.at = now;
+            for report in self.sectors.values_mut() {
+                report.at = now;
             }
             self.awake_since = now;
         }
@@ -122,19 +122,19 @@ impl MeshMonitor {
         let is_young = now.since_us(self.awake_since) < FORMING_US;
         let mut is_known = true;
         for sector in rules.census.sectors() {
-            let heard = self.sectors.entry(sector).or_insert(LastReport {
+            let report = self.sectors.entry(sector).or_insert(LastReport {
                 at: now,
                 health: None,
             });
-            let age_us = now.since_us(heard.at);
+            let age_us = now.since_us(report.at);
             let announced = self.announced.get(&sector);
             let is_unannounced =
                 announced.is_some_and(|at| now.since_us(*at).min(age_us) > UNANNOUNCED_US);
 
-            match &heard.health {
+            match &report.health {
                 Some(health) => {
                     is_known &= !is_young || health.unseen.is_empty();
-                    add(
+                    add_report(
                         &mut view,
                         &rules.census,
                         sector,
@@ -143,7 +143,7 @@ impl MeshMonitor {
                     );
                 }
                 None if age_us <= silent_us.saturating_add(FORMING_US) => is_known = false,
-                None => add(
+                None => add_report(
                     &mut view,
                     &rules.census,
                     sector,
@@ -154,7 +154,7 @@ impl MeshMonitor {
         }
 
         // Set no mode until the whole mesh is known. After that, always update it.
-        let has_grown = self.growth.has_ended(now, view.active);
+        let has_grown = self.growth.update_and_check_stable(now, view.active);
         if is_known && has_grown || self.mode.is_set() {
             view.mode = self.mode.poll(now, view.active, view.counted, is_young);
         }
@@ -218,7 +218,7 @@ impl MeshMonitor {
 
 /// Adds one sector's report to `view`. The coordinator reports which hosts are absent, but their
 /// weights come from this node's own ledger.
-fn add(
+fn add_report(
     view: &mut HealthView,
     census: &HostWeights,
     sector: SectorId,

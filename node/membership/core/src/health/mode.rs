@@ -185,13 +185,13 @@ impl ModeSwitch {
 
         // The mode gets worse at the plain thresholds, but better only beyond the hysteresis. A
         // change must then last for the dwell time.
-        let called = mode
+        let target = mode
             .max(plain)
             .min(Mode::of(active, counted, HYSTERESIS_PERCENT));
         self.pending = match self.pending {
-            Some((next, since)) if next > mode && called > mode => Some((next.min(called), since)),
-            Some((next, since)) if next < mode && called < mode => Some((next.max(called), since)),
-            _ if called != mode => Some((called, now)),
+            Some((next, since)) if next > mode && target > mode => Some((next.min(target), since)),
+            Some((next, since)) if next < mode && target < mode => Some((next.max(target), since)),
+            _ if target != mode => Some((target, now)),
             _ => None,
         };
 

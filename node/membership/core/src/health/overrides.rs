@@ -98,10 +98,11 @@ impl BreakerOverrides {
         operators: &[PublicKey],
         now: TimeMs,
     ) -> Result<bool, BreakerCommandError> {
-        let known = self.0.get(&signed.order.scope);
+        let current = self.0.get(&signed.order.scope);
         let issued = signed.issued;
-        let is_replaced = known
-            .is_some_and(|known| (known.issued, known.signature.0) >= (issued, signed.signature.0));
+        let is_replaced = current.is_some_and(|current| {
+            (current.issued, current.signature.0) >= (issued, signed.signature.0)
+        });
         if is_replaced || now.since_ms(issued) >= MAX_OPEN_MS {
             return Ok(false);
         }
@@ -111,7 +112,7 @@ impl BreakerOverrides {
         }
         signed.order.check()?;
         signed.check_signature(chain, operators)?;
-        if known.is_none() && self.0.len() >= MAX_OVERRIDES {
+        if current.is_none() && self.0.len() >= MAX_OVERRIDES {
             return Err(BreakerCommandError::Full);
         }
 
@@ -141,12 +142,12 @@ impl BreakerOverrides {
     }
 
     pub(super) fn open(&self, now: TimeUs) -> BTreeMap<Scope, SignedCommand<BreakerCommand>> {
-        let lasts = |signed: &&SignedCommand<BreakerCommand>| {
+        let is_active = |signed: &&SignedCommand<BreakerCommand>| {
             now.to_ms().since_ms(signed.issued) < signed.order.open_for_ms
         };
         self.0
             .values()
-            .filter(lasts)
+            .filter(is_active)
             .map(|signed| (signed.order.scope, signed.clone()))
             .collect()
     }

@@ -136,10 +136,10 @@ impl SectorMonitor {
     pub fn begin_probes(&mut self, now: TimeUs, room: usize) -> Vec<NodeId> {
         let (down, others): (Vec<_>, Vec<_>) =
             self.hosts.iter_mut().partition(|(_, host)| host.is_down);
-        let in_turn = others
+        let candidates = others
             .into_iter()
             .chain(down.into_iter().min_by_key(|(_, host)| host.probed));
-        in_turn
+        candidates
             .filter_map(|(id, host)| host.begin_probe(now).then_some(*id))
             .take(room)
             .collect()
@@ -169,12 +169,13 @@ impl SectorMonitor {
             host.observe(now, *heartbeat);
         }
 
-        let heard = |host| {
+        let last_heartbeat_at = |host| {
             view.host(host)
                 .map(|heartbeat| heartbeat.last_heartbeat.wall)
         };
-        self.hosts
-            .retain(|host, _| heard(*host).is_some_and(|at| now.since_us(at) < SEEN_WITHIN_US));
+        self.hosts.retain(|host, _| {
+            last_heartbeat_at(*host).is_some_and(|at| now.since_us(at) < SEEN_WITHIN_US)
+        });
 
         if now.since_us(self.sampled) >= HEARTBEAT_INTERVAL_US {
             self.sample_delays(now, view);
@@ -193,7 +194,7 @@ impl SectorMonitor {
         // Count a host as present if it answers probes. Otherwise a cluster lead, which can be any
         // node, could change the operating mode by withholding heartbeats.
         let has_quorum = now.since_us(self.committed.1) < STALLED_AFTER_US;
-        let is_there = |host: &HostMonitor| host.is_up(now) || has_quorum && host.answers();
+        let is_present = |host: &HostMonitor| host.is_up(now) || has_quorum && host.answers();
         let slow = self.agents.iter().filter(|(_, agent)| agent.is_slow());
 
         SectorHealth {
@@ -202,7 +203,7 @@ impl SectorMonitor {
                 .copied()
                 .filter(|host| !self.hosts.contains_key(host))
                 .collect(),
-            absent: &counted & &self.hosts_that(|host| !is_there(host) || host.is_flapping(now)),
+            absent: &counted & &self.hosts_that(|host| !is_present(host) || host.is_flapping(now)),
             down: self.hosts_that(|host| host.is_down),
             unsteady: &counted & &self.hosts_that(|host| host.outages.is_unsteady(now)),
             slow: slow.map(|(id, _)| *id).take(SLOW_LISTED_MAX).collect(),
@@ -231,7 +232,7 @@ impl SectorMonitor {
         for record in view.iter() {
             // The latency of people and attached programs depends on the request, so it has no
             // baseline.
-            let has_pace = record.class != AgentClass::F
+            let has_baseline = record.class != AgentClass::F
                 && !record.capabilities.contains(Capabilities::ATTACHED);
             // Exclude queueing time, because being busy is not a failure.
             let delay_us = record
@@ -239,7 +240,7 @@ impl SectorMonitor {
                 .one_way_p50_us
                 .saturating_add(record.impedance.processing_p50_us);
 
-            if has_pace
+            if has_baseline
                 && delay_us > 0
                 && self
                     .hosts
@@ -336,6 +337,8 @@ fn is_cascade(now: TimeUs, failures: &[TimeUs], hosts: usize) -> bool {
             .filter(|at| now.since_us(**at) / CASCADE_WINDOW_US == window)
             .count()
     };
+
+    // Window 0 is the most recent one, so `first` is the oldest.
     let [third, second, first] = [0, 1, 2].map(within);
     first > 0
         && second / 2 >= first

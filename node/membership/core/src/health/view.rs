@@ -83,8 +83,8 @@ impl HealthView {
 
     /// Returns the breaker with which an operator has isolated a cluster, if any.
     ///
-    /// Only such a breaker refuses tasks and model calls. One that failures have opened says
-    /// nothing about the hosts that are still up.
+    /// Only a manually opened breaker refuses tasks and model calls. A breaker that was tripped by
+    /// failures says nothing about the hosts that are still up.
     pub fn manual_isolation(&self, cluster: ClusterId) -> Option<Restricted> {
         let mut scopes = [Scope::Sector(cluster.sector), Scope::Cluster(cluster)].into_iter();
         let scope = scopes.find(|scope| self.manual_overrides.contains_key(scope))?;
@@ -106,12 +106,12 @@ impl HealthView {
 
     /// Returns the scopes whose breakers are not closed.
     pub fn tripped(&self) -> BTreeSet<Scope> {
-        let known = self
+        let scopes = self
             .breakers
             .keys()
             .chain(self.manual_overrides.keys())
             .copied();
-        known
+        scopes
             .filter(|scope| self.state(*scope) != BreakerState::Closed)
             .collect()
     }

@@ -48,14 +48,14 @@ impl HostWeights {
             let left = covered
                 .entry(host.account)
                 .or_insert(host.bond.0.checked_div(BOND_PER_AGENT.0).unwrap_or(0));
-            let own = agents.min(u32::try_from(*left).unwrap_or(u32::MAX));
-            *left = left.saturating_sub(u64::from(own));
-            bonded_agents = bonded_agents.saturating_add(own);
+            let host_bonded = agents.min(u32::try_from(*left).unwrap_or(u32::MAX));
+            *left = left.saturating_sub(u64::from(host_bonded));
+            bonded_agents = bonded_agents.saturating_add(host_bonded);
             bonded
                 .0
                 .entry(host.sector)
                 .or_default()
-                .insert(host.node, own);
+                .insert(host.node, host_bonded);
 
             // Agents are cheap to create, so without a bond a host's weight is capped.
             let unbonded = if is_public {

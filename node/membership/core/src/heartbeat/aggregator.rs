@@ -83,7 +83,7 @@ impl HeartbeatAggregator {
     /// Queues a host's batch. Batches from hosts not assigned to this node are dropped and counted.
     pub fn push(&mut self, batch: VerifiedBatch, now: MeshTimeUs) {
         let host = batch.batch().host;
-        let Some(heard) = self.hosts.get_mut(&host) else {
+        let Some(liveness) = self.hosts.get_mut(&host) else {
             self.foreign = self.foreign.saturating_add(1);
             return;
         };
@@ -91,9 +91,9 @@ impl HeartbeatAggregator {
         if !self.pending.push(batch) {
             return;
         }
-        heard.last = heard.last.max(now);
-        heard.left = left;
-        if std::mem::take(&mut heard.suspected) {
+        liveness.last = liveness.last.max(now);
+        liveness.left = left;
+        if std::mem::take(&mut liveness.suspected) {
             self.cleared.insert(host);
         }
     }
@@ -114,10 +114,10 @@ impl HeartbeatAggregator {
             actions.push(AggregatorAction::Cleared { host });
         }
 
-        for (host, heard) in &mut self.hosts {
-            let silent_us = now.since_us(heard.last);
-            if silent_us >= SUSPECT_AFTER_US && !heard.suspected && !heard.left {
-                heard.suspected = true;
+        for (host, liveness) in &mut self.hosts {
+            let silent_us = now.since_us(liveness.last);
+            if silent_us >= SUSPECT_AFTER_US && !liveness.suspected && !liveness.left {
+                liveness.suspected = true;
                 actions.push(AggregatorAction::Suspect {
                     host: *host,
                     silent_us,
@@ -132,9 +132,9 @@ impl HeartbeatAggregator {
         let watched = self
             .hosts
             .values()
-            .filter(|heard| !heard.suspected && !heard.left);
+            .filter(|liveness| !liveness.suspected && !liveness.left);
         let suspicion = watched
-            .map(|heard| heard.last.plus_us(SUSPECT_AFTER_US))
+            .map(|liveness| liveness.last.plus_us(SUSPECT_AFTER_US))
             .min();
         let forward = self.next_forward();
         suspicion.map_or(forward, |suspicion| suspicion.min(forward))

@@ -26,8 +26,8 @@ pub const MAX_BATCH_BYTES: usize = 192 * MAX_REPORTS;
 pub const MAX_DELAY_US: u64 = 7 * 24 * 3_600 * 1_000_000;
 
 const PPM: u32 = 1_000_000;
-/// The reports that a delta may have beyond its host's registered agents. All stored deltas share
-/// one allowance.
+/// Number of reports that a delta may contain beyond its host's registered agents. It is small
+/// enough that all stored deltas of a host together exceed that count by at most one registration.
 const EXTRA_DELTA_REPORTS_MAX: usize = MAX_AGENTS_PER_BATCH / MAX_LIVE_BATCHES;
 
 /// A host's status report for one of its agents. The agent's identity is stored on the ledger.

@@ -57,7 +57,7 @@ impl Coalescer {
     /// Records that batch `sequence` of `host` was committed, and drops the host's queued batch
     /// unless it is newer.
     pub fn on_committed(&mut self, host: NodeId, sequence: u64) {
-        self.pending.settle(host, sequence);
+        self.pending.drop_committed(host, sequence);
     }
 
     /// Drops all queued batches. Call this when the node stops being the coordinator; the hosts

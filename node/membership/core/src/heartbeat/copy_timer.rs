@@ -1,7 +1,7 @@
 //! Schedule of the heartbeats that an ordinary node also sends to a hub.
 //!
-//! The hub that the node polls can hide a new cluster lead and report false commits. Copies through
-//! another hub keep the host online anyway.
+//! A malicious hub could hide a new cluster lead from the node that polls it, and report false
+//! commits. Sending copies through a second hub keeps the host online in that case.
 
 use mesh30k_types::time::MeshTimeUs;
 
@@ -16,7 +16,7 @@ pub struct CopyTimer {
 
 impl CopyTimer {
     /// Returns whether the batch that is sent at `now` must be copied, and if so records the copy.
-    pub fn should_copy(&mut self, now: MeshTimeUs) -> bool {
+    pub fn begin_copy_if_due(&mut self, now: MeshTimeUs) -> bool {
         let is_due = self
             .copied
             .is_none_or(|at| now.since_us(at).unsigned_abs() >= COPY_GAP_US);
@@ -26,7 +26,7 @@ impl CopyTimer {
         is_due
     }
 
-    /// Copies the next batch, because the Raft group refused the last one.
+    /// Makes the next batch due for a copy, because the Raft group refused the last one.
     pub const fn on_full_requested(&mut self) {
         self.copied = None;
     }
@@ -62,7 +62,7 @@ mod tests {
             };
             let position = FencingToken::new(1, batch.sequence);
             sender.on_committed(batch.sequence);
-            if !timer.should_copy(now) {
+            if !timer.begin_copy_if_due(now) {
                 continue;
             }
             let batch = VerifiedBatch::trusted(SignedHostBatch {

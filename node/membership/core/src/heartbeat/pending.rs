@@ -66,7 +66,7 @@ impl Pending {
     }
 
     /// Drops the queued batch of `host` if it is not newer than the committed `sequence`.
-    pub(crate) fn settle(&mut self, host: NodeId, sequence: u64) {
+    pub(crate) fn drop_committed(&mut self, host: NodeId, sequence: u64) {
         if let Some((ticket, _)) = self
             .newest
             .get(&host)

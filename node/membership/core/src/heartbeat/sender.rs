@@ -11,8 +11,8 @@ use crate::reliability::change_ppm;
 
 /// Regular heartbeat interval (5 s).
 pub const HEARTBEAT_INTERVAL_US: i64 = 5_000_000;
-/// Minimum heartbeat interval (1 s). A host reports early when an agent's state or delay
-/// changes abruptly. Its load changes too often for that.
+/// Minimum heartbeat interval (1 s). A host reports early when an agent's state or delay changes
+/// abruptly. A change of load does not trigger an early heartbeat, because it is too frequent.
 pub const MIN_HEARTBEAT_GAP_US: i64 = 1_000_000;
 /// Relative change of an agent's delay (20 %) that triggers an early heartbeat.
 pub const JUMP_PPM: u32 = 200_000;
@@ -23,8 +23,8 @@ pub const FULL_EVERY: u32 = 12;
 const SEQUENCE_AHEAD_MAX: u64 = 1 << 48;
 /// Noise threshold for measured delays (5 %). Smaller relative changes are not reported.
 const NOISE_PPM: u32 = 50_000;
-/// Smaller absolute changes of a delay wait for the next full batch, too. On a LAN, nearly every
-/// measurement differs from the last by more than 5 %.
+/// Absolute noise threshold for measured delays. Smaller changes wait for the next full batch. On a
+/// LAN, nearly every measurement differs from the last by more than 5 %.
 const NOISE_US: u64 = 1_000;
 /// Noise threshold for reliability (one percentage point). Smaller changes are not reported.
 const RELIABILITY_NOISE_PPM: u32 = 10_000;
@@ -54,8 +54,9 @@ pub struct HeartbeatSender {
 
 /// Returns whether a host may continue from a sequence number that another node reports.
 ///
-/// A huge number would exhaust the host's numbers. The limit grows faster than a host counts, so a
-/// host that was pushed to the limit still accepts its own later numbers, also after a restart.
+/// A huge number would exhaust the host's sequence numbers. The limit rises with the clock, which
+/// is faster than a host uses numbers. A host that was pushed to the limit therefore still accepts
+/// its own later numbers, even after a restart.
 pub fn is_plausible_sequence(sequence: u64, now: MeshTimeUs) -> bool {
     sequence <= now.to_ms().0.saturating_add(SEQUENCE_AHEAD_MAX)
 }
@@ -120,7 +121,7 @@ impl HeartbeatSender {
         } else {
             (BatchKind::Delta { base: self.base }, self.changed())
         };
-        Some(self.make(now, sent, kind, reports))
+        Some(self.build_batch(now, sent, kind, reports))
     }
 
     /// Returns the time at which [`Self::poll`] next has a batch.
@@ -136,7 +137,7 @@ impl HeartbeatSender {
 
     /// Returns the batch that announces a graceful shutdown.
     pub fn leave_batch(&mut self, now: MeshTimeUs, sent: Hlc) -> HostBatch {
-        self.make(now, sent, BatchKind::Leave, Vec::new())
+        self.build_batch(now, sent, BatchKind::Leave, Vec::new())
     }
 
     /// Records that the sector's Raft group has committed this host's batch `sequence`. Pass the
@@ -194,7 +195,7 @@ impl HeartbeatSender {
 
     fn last_reported(&self, agent: AgentId) -> Option<&AgentReport> {
         let sequence = self.unsettled.get(&agent);
-        let told = sequence
+        let in_flight = sequence
             .and_then(|sequence| self.in_flight.get(sequence))
             .and_then(|batch| {
                 batch
@@ -203,7 +204,7 @@ impl HeartbeatSender {
                     .ok()
                     .and_then(|at| batch.reports.get(at))
             });
-        told.or_else(|| self.committed.get(&agent))
+        in_flight.or_else(|| self.committed.get(&agent))
     }
 
     /// Returns the reports for the next delta. These cover changed agents and all agents in
@@ -220,7 +221,7 @@ impl HeartbeatSender {
         reports.copied().collect()
     }
 
-    fn make(
+    fn build_batch(
         &mut self,
         now: MeshTimeUs,
         sent: Hlc,

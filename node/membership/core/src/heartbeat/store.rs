@@ -112,9 +112,9 @@ impl HostBatches {
     fn drop_superseded(&mut self) {
         let last = self.newest_sequence();
         let full = self.full;
-        let speaking: BTreeSet<u64> = self.newest.values().copied().collect();
+        let referenced: BTreeSet<u64> = self.newest.values().copied().collect();
         self.live.retain(|sequence, _| {
-            *sequence == last || *sequence == full || speaking.contains(sequence)
+            *sequence == last || *sequence == full || referenced.contains(sequence)
         });
     }
 }
@@ -186,10 +186,10 @@ impl BatchStore {
 
     fn check_room(&self, batch: &VerifiedBatch, limit: usize) -> Result<(), StoreError> {
         let host = batch.batch().host;
-        let Some(known) = self.hosts.get(&host) else {
+        let Some(stored) = self.hosts.get(&host) else {
             return Ok(());
         };
-        let count = known.live.len().saturating_add(1);
+        let count = stored.live.len().saturating_add(1);
         if count > limit && batch.batch().kind != BatchKind::Full {
             return Err(StoreError::TooManyBatches { host, count, limit });
         }
@@ -206,7 +206,7 @@ impl BatchStore {
         if self.hosts.len() >= MAX_HOSTS && !self.hosts.contains_key(&host) {
             // The store is not notified when a host leaves permanently, so evict the longest-silent
             // host.
-            let heard = |host: &HostBatches| {
+            let last_position = |host: &HostBatches| {
                 host.live
                     .last_key_value()
                     .map(|(_, newest)| newest.position)
@@ -214,7 +214,7 @@ impl BatchStore {
             let oldest = self
                 .hosts
                 .iter()
-                .min_by_key(|(_, host)| heard(host))
+                .min_by_key(|(_, host)| last_position(host))
                 .map(|(host, _)| *host);
             if let Some(oldest) = oldest {
                 self.hosts.remove(&oldest);

@@ -17,7 +17,8 @@ const RENEWAL_SPAN_MAX_US: i64 = 2 * LEASE_US;
 /// The leases and the quarantine that an ordinary node acts on. They are kept when the node changes
 /// hub.
 ///
-/// Two voters override any fencing token, so a false token in a renewal cannot block later leases.
+/// A lease that two voters report is accepted whatever its fencing token, so a false token in a
+/// renewal cannot block later leases.
 #[derive(Clone, Debug)]
 pub struct ConfirmedFeed {
     me: NodeId,
@@ -60,20 +61,20 @@ impl ConfirmedFeed {
             .iter()
             .filter(|lease| lease.next_change(now).is_some())
         {
-            let known = self.leases.get(lease.cluster).copied();
+            let current = self.leases.get(lease.cluster).copied();
             let witnessed = witness
                 .and_then(|witness| witness.leases.get(lease.cluster))
                 .copied();
 
-            // A deputy takes over with the lease's token. Every node would accept a false, higher
-            // one.
+            // A deputy does not accept an unconfirmed renewal. It takes over with the lease's
+            // token, and every node would accept a false, higher token from it.
             let is_deputy = lease.deputy == Some(self.me);
-            let renewed = known
+            let renewed = current
                 .into_iter()
                 .chain(witnessed)
                 .find(|base| !is_deputy && is_renewal(now, lease, base));
 
-            if [known, witnessed].contains(&Some(*lease)) {
+            if [current, witnessed].contains(&Some(*lease)) {
                 // A lease beyond the table's limit is ignored.
                 self.leases.insert(*lease).ok();
             } else if let Some(base) = renewed {
@@ -84,7 +85,7 @@ impl ConfirmedFeed {
                 is_confirmed &= !is_lead;
             } else {
                 // A hub may be one renewal behind the previous hub.
-                is_confirmed &= known.is_some_and(|known| is_renewal(now, &known, lease));
+                is_confirmed &= current.is_some_and(|current| is_renewal(now, &current, lease));
             }
         }
         is_confirmed

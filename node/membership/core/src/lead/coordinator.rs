@@ -110,8 +110,8 @@ impl SectorCoordinator {
         }
     }
 
-    /// Lets heartbeats without news wait for the next lease renewal. In a small sector, each would
-    /// otherwise cost a log entry and a delta of its own.
+    /// Delays heartbeats that report no significant change until the next lease renewal. In a small
+    /// sector, each heartbeat would otherwise cost its own log entry and delta.
     pub const fn defer_routine_heartbeats(&mut self) {
         self.deferred_until = Some(MeshTimeUs(i64::MIN));
     }
@@ -241,10 +241,10 @@ impl SectorCoordinator {
         actions.extend(self.next_entry(state, now).map(CoordinatorAction::Propose));
 
         if state.applied() > self.published && self.next_update <= now {
-            let news = SectorDelta::of(state, self.published);
-            self.published = news.to;
+            let delta = SectorDelta::of(state, self.published);
+            self.published = delta.to;
             self.next_update = now.plus_us(DELTA_EVERY_US);
-            actions.push(CoordinatorAction::GossipDelta(news));
+            actions.push(CoordinatorAction::GossipDelta(delta));
         }
 
         let conflicts = state.conflicts().counts();
@@ -269,7 +269,7 @@ impl SectorCoordinator {
             }));
         }
 
-        actions.extend(self.requests(now));
+        actions.extend(self.take_full_batch_requests(now));
         actions
     }
 
@@ -277,13 +277,13 @@ impl SectorCoordinator {
     /// leader.
     pub fn next_wakeup(&self, state: &SectorState, now: MeshTimeUs) -> Option<MeshTimeUs> {
         self.term?;
-        let news = (state.applied() > self.published).then_some(self.next_update);
-        let ask = (!self.ask_full.is_empty()).then_some(now);
+        let delta_due = (state.applied() > self.published).then_some(self.next_update);
+        let ask_full_due = (!self.ask_full.is_empty()).then_some(now);
         let others = [
             self.lease_manager.next_wakeup(state.leases(), now),
             self.batches_due(state, now),
-            news,
-            ask,
+            delta_due,
+            ask_full_due,
         ];
         others
             .into_iter()
@@ -314,7 +314,7 @@ impl SectorCoordinator {
     fn batches_due(&self, state: &SectorState, now: MeshTimeUs) -> Option<MeshTimeUs> {
         let earliest = self.coalescer.next_wakeup()?;
         match self.deferred_until {
-            // Mesh time has gone back.
+            // Mesh time was stepped back, so ignore the deferral.
             Some(until) if until > now.plus_us(2 * RENEWAL_OVERDUE_US) => Some(earliest),
             Some(until) if self.coalescer.is_routine(state.batches()) => Some(earliest.max(until)),
             _ => Some(earliest),
@@ -342,7 +342,7 @@ impl SectorCoordinator {
         }
     }
 
-    fn requests(&mut self, now: MeshTimeUs) -> Vec<CoordinatorAction> {
+    fn take_full_batch_requests(&mut self, now: MeshTimeUs) -> Vec<CoordinatorAction> {
         self.asked_full
             .retain(|_, at| now < at.plus_us(ASK_FULL_GAP_US));
         let wanted = std::mem::take(&mut self.ask_full);

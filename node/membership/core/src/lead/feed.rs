@@ -55,7 +55,8 @@ pub struct SectorNews {
 }
 
 impl SectorNews {
-    /// Returns what `host` lacks of a hub's state. Without a cursor, that is everything.
+    /// Returns the part of a hub's state that `host` has not received yet. Without a cursor,
+    /// returns the whole state.
     pub fn after(
         cursor: Option<FeedCursor>,
         host: NodeId,

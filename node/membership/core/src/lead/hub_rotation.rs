@@ -9,8 +9,8 @@ use crate::fencing::FencingToken;
 /// The node changes hub this often even without a fault. This bounds the effect of a hub that hides
 /// a change.
 const TURN_MS: u64 = 60_000;
-/// The length of a turn in which a peer contradicts the hub's leases. Any peer can do so, hence the
-/// minimum.
+/// Shortened time on one hub after a peer has contradicted the hub's leases. It is not zero,
+/// because any peer can claim a contradiction.
 const DISPUTED_TURN_MS: u64 = 6_000;
 /// Leases are renewed every 3 s and last 6 s. After this time without a renewal, another hub can
 /// still supply it in time.
@@ -18,7 +18,7 @@ const LEASE_OVERDUE_MS: u64 = 3_400;
 /// Time without a newly committed heartbeat of this node (three intervals) after which it asks
 /// another hub.
 const COMMIT_OVERDUE_MS: u64 = 15_000;
-/// Time for which a hub that was silent or behind is used last.
+/// Time for which a hub that was silent or behind has the lowest priority.
 const PENALTY_MS: u64 = 300_000;
 
 /// How far a hub has followed its sector's log.
@@ -30,8 +30,9 @@ pub struct FeedProgress {
     pub committed: Option<u64>,
 }
 
+/// The period in which the node polls one hub.
 #[derive(Clone, Copy, Debug)]
-struct Turn {
+struct HubTurn {
     hub: NodeId,
     since: TimeMs,
     length_ms: u64,
@@ -45,9 +46,9 @@ struct Turn {
 /// clock.
 #[derive(Clone, Debug, Default)]
 pub struct HubRotation {
-    turn: Option<Turn>,
+    turn: Option<HubTurn>,
     /// The end of each hub's last turn, plus any penalty. The hub with the lowest value is next.
-    left: BTreeMap<NodeId, TimeMs>,
+    last_used: BTreeMap<NodeId, TimeMs>,
     /// The last hub, if it made no progress. It is at fault only if the next hub is ahead of it.
     suspect: Option<(NodeId, FeedProgress)>,
 }
@@ -61,13 +62,13 @@ impl HubRotation {
         hubs: &[NodeId],
         reaches: impl Fn(NodeId) -> bool,
     ) -> Option<(NodeId, bool)> {
-        self.left.retain(|hub, _| hubs.contains(hub));
+        self.last_used.retain(|hub, _| hubs.contains(hub));
         if !self.turn.is_some_and(|turn| hubs.contains(&turn.hub)) {
             let hub = hubs
                 .iter()
                 .copied()
-                .min_by_key(|hub| (!reaches(*hub), self.left.get(hub).copied()));
-            self.turn = hub.map(|hub| Turn {
+                .min_by_key(|hub| (!reaches(*hub), self.last_used.get(hub).copied()));
+            self.turn = hub.map(|hub| HubTurn {
                 hub,
                 since: now,
                 length_ms: TURN_MS,
@@ -114,9 +115,9 @@ impl HubRotation {
         let is_over = now.since_ms(turn.since) >= turn.length_ms;
 
         // The previous hub was behind if this one already has what was overdue there.
-        let is_behind = |(_, then): &(NodeId, FeedProgress)| {
-            progress.lease > then.lease
-                || then.committed.is_some() && progress.committed > then.committed
+        let is_behind = |(_, previous): &(NodeId, FeedProgress)| {
+            progress.lease > previous.lease
+                || previous.committed.is_some() && progress.committed > previous.committed
         };
         let behind = self
             .suspect
@@ -124,7 +125,7 @@ impl HubRotation {
             .filter(is_behind)
             .map(|(last, _)| last)
             .filter(|last| *last != hub);
-        self.left
+        self.last_used
             .extend(behind.map(|last| (last, now.plus_ms(PENALTY_MS))));
 
         if is_lease_overdue || is_commit_overdue {
@@ -149,7 +150,7 @@ impl HubRotation {
     }
 
     fn end_turn(&mut self, until: TimeMs) {
-        self.left
+        self.last_used
             .extend(self.turn.take().map(|turn| (turn.hub, until)));
     }
 }

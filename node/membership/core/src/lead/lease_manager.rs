@@ -77,16 +77,16 @@ impl LeaseManager {
         others: BTreeSet<NodeId>,
         now: MeshTimeUs,
     ) {
-        let known: BTreeSet<NodeId> = clusters
+        let candidates: BTreeSet<NodeId> = clusters
             .values()
             .flat_map(BTreeMap::keys)
             .chain(&others)
             .copied()
             .collect();
-        self.seen.retain(|node, _| known.contains(node));
+        self.seen.retain(|node, _| candidates.contains(node));
 
         // Assume that new nodes are alive. Existing nodes keep their last-seen time.
-        let newcomers = known
+        let newcomers = candidates
             .iter()
             .filter(|node| !self.clusters.values().any(|hosts| hosts.contains_key(node)));
         let newcomers: Vec<NodeId> = newcomers
@@ -150,8 +150,8 @@ impl LeaseManager {
             let after = leases.fencing(*cluster);
 
             // Do not propose again while the last proposal may still commit.
-            let waits = self.proposed.get(cluster);
-            if waits.is_some_and(|(at, when)| {
+            let proposal = self.proposed.get(cluster);
+            if proposal.is_some_and(|(at, when)| {
                 *at == after && now.since_us(*when).saturating_abs() < REPROPOSE_AFTER_US
             }) {
                 continue;
@@ -187,11 +187,11 @@ impl LeaseManager {
     /// Returns the next deadline for calling [`Self::decide`].
     pub fn next_wakeup(&self, leases: &LeaseTable, now: MeshTimeUs) -> Option<MeshTimeUs> {
         let due = self.clusters.keys().map(|cluster| {
-            let waits = self
+            let proposal = self
                 .proposed
                 .get(cluster)
                 .filter(|(at, _)| *at == leases.fencing(*cluster));
-            let retry = waits.map(|(_, when)| when.plus_us(REPROPOSE_AFTER_US));
+            let retry = proposal.map(|(_, when)| when.plus_us(REPROPOSE_AFTER_US));
             let wanted = leases.get(*cluster).map(|lease| {
                 let renew = lease.until.plus_us(LEASE_RENEW_US.saturating_sub(LEASE_US));
                 if renew > now || self.is_live(lease.lead, now, LEAD_SILENT_AFTER_US) {
@@ -203,7 +203,7 @@ impl LeaseManager {
             retry.max(wanted).unwrap_or(now)
         });
 
-        // The times of a postdated lease are no guide.
+        // Cap the deadline, because a postdated lease would put it far in the future.
         let due = due.map(|due| due.min(now.plus_us(LEASE_US)));
         // Retry periodically for a cluster that has no live candidate.
         due.min().map(|due| {
@@ -224,11 +224,11 @@ impl LeaseManager {
     /// Returns the age at which a lease is due for renewal. If any lease is already due, the age is
     /// lowered so that nearly due leases are renewed in the same log entry.
     fn renew_us(&self, leases: &LeaseTable, now: MeshTimeUs) -> i64 {
-        let mut known = self
+        let mut current_leases = self
             .clusters
             .keys()
             .filter_map(|cluster| leases.get(*cluster));
-        let is_any_due = known.any(|lease| since_granted_us(lease, now) >= LEASE_RENEW_US);
+        let is_any_due = current_leases.any(|lease| since_granted_us(lease, now) >= LEASE_RENEW_US);
         LEASE_RENEW_US.saturating_sub(if is_any_due { RENEW_WITH_US } else { 0 })
     }
 

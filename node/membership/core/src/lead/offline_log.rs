@@ -52,7 +52,7 @@ impl OfflineLog {
         let mut gone: BTreeMap<NodeId, GoneHost> = gone()
             .into_iter()
             .take(GONE_MAX)
-            .map(|it| (it.host, it))
+            .map(|entry| (entry.host, entry))
             .collect();
         self.hosts.retain(|host, (changed, state)| {
             let current = gone.remove(host);

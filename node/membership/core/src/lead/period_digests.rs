@@ -102,14 +102,17 @@ impl PeriodDigests {
 
     /// Returns the digest of a period, if it is still kept.
     pub fn of(&self, period: u64) -> Option<PeriodDigest> {
-        self.kept.iter().find(|seal| seal.period == period).copied()
+        self.kept
+            .iter()
+            .find(|digest| digest.period == period)
+            .copied()
     }
 
     pub(super) fn check(&self) -> Result<(), PeriodDigestError> {
         let periods = self
             .kept
             .iter()
-            .map(|seal| seal.period)
+            .map(|digest| digest.period)
             .collect::<std::collections::BTreeSet<_>>()
             .len();
         let found = self.kept.len();

@@ -1,4 +1,4 @@
-//! The steps by which a search widens.
+//! Search breadth: how many sectors and hosts a search covers, and when it widens.
 
 /// Number of hosts that a sector returns, except in an exhaustive search.
 const HOSTS_PER_SECTOR: u32 = 16;

@@ -17,7 +17,7 @@ use crate::heartbeat::{AgentReport, HEARTBEAT_INTERVAL_US};
 /// A sector is stalled if it has committed no heartbeat for this long.
 const STALLED_AFTER_US: i64 = 2 * HEARTBEAT_INTERVAL_US;
 
-/// What one host has said about its agents.
+/// The agent reports that were fetched directly from one host.
 #[derive(Clone, Debug)]
 pub struct DirectReports {
     /// When the host was asked. The reports expire like a heartbeat of that time.
@@ -67,7 +67,8 @@ impl SectorView {
         view
     }
 
-    /// Returns an agent's record from a direct report, with the heartbeat that it stands for.
+    /// Builds an agent's record from a direct report, together with an equivalent heartbeat.
+    /// Returns `None` if the report is missing, invalid or not newer than the committed heartbeat.
     fn newer_record(
         &self,
         registration: &AgentRegistration,
@@ -76,13 +77,14 @@ impl SectorView {
         let answer = direct.get(&registration.host)?;
         let report = answer.reports.get(&registration.agent)?;
         let committed = self.host(registration.host);
-        let is_outdated = committed.is_some_and(|it| it.last_heartbeat.wall >= answer.asked_at);
+        let is_outdated =
+            committed.is_some_and(|heartbeat| heartbeat.last_heartbeat.wall >= answer.asked_at);
         if is_outdated || report.check().is_err() {
             return None;
         }
 
         let heartbeat = HostHeartbeat {
-            sequence: committed.map_or(0, |it| it.sequence),
+            sequence: committed.map_or(0, |heartbeat| heartbeat.sequence),
             last_heartbeat: Hlc {
                 wall: answer.asked_at,
                 logical: 0,
@@ -95,8 +97,8 @@ impl SectorView {
             heartbeat.last_heartbeat,
             heartbeat.sequence,
         );
-        let known = self.get(registration.agent);
-        if known.is_some_and(|known| known.state == AgentState::Quarantined) {
+        let current = self.get(registration.agent);
+        if current.is_some_and(|current| current.state == AgentState::Quarantined) {
             record.state = AgentState::Quarantined;
         }
         Some((heartbeat, record))

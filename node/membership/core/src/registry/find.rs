@@ -72,14 +72,14 @@ impl Default for Query {
 }
 
 /// Iterator over one sector's agents that match a query, best first.
-struct Found<'a> {
+struct Matches<'a> {
     view: &'a SectorView,
     query: &'a Query,
     now: MeshTimeUs,
     candidates: Candidates<'a>,
 }
 
-impl<'a> Found<'a> {
+impl<'a> Matches<'a> {
     fn new(view: &'a SectorView, query: &'a Query, now: MeshTimeUs) -> Self {
         Self {
             view,
@@ -90,7 +90,7 @@ impl<'a> Found<'a> {
     }
 }
 
-impl<'a> Iterator for Found<'a> {
+impl<'a> Iterator for Matches<'a> {
     type Item = (Ranked, &'a Arc<Record>);
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -130,9 +130,9 @@ impl RegistryView {
                     .is_none_or(|cluster| cluster.sector == view.sector)
                 && view.membership.union().contains(query.capabilities)
         });
-        let found =
-            sectors.map(|view| Found::new(view, query, now).filter(|(_, record)| accept(record)));
-        merge_sorted(found, query.n)
+        let matches =
+            sectors.map(|view| Matches::new(view, query, now).filter(|(_, record)| accept(record)));
+        merge_sorted(matches, query.n)
     }
 }
 
@@ -155,18 +155,18 @@ fn merge_sorted<'a>(
         heads.extend(sequence.next().map(|next| head(at, next)));
     }
 
-    let mut found = Vec::with_capacity(n.min(64));
-    while found.len() < n
+    let mut merged = Vec::with_capacity(n.min(64));
+    while merged.len() < n
         && let Some(mut best) = heads.peek_mut()
     {
         let Reverse(Head { at, record, .. }) = *best;
-        found.push(Arc::clone(record));
+        merged.push(Arc::clone(record));
         match rest.get_mut(at).and_then(Iterator::next) {
             Some(next) => *best = head(at, next),
             None => drop(PeekMut::pop(best)),
         }
     }
-    found
+    merged
 }
 
 #[derive(Clone, Copy)]

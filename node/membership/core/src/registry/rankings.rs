@@ -60,7 +60,7 @@ impl Rankings {
                 *flag = true;
             }
         }
-        let news: Vec<(u32, &Record)> = changed
+        let updated: Vec<(u32, &Record)> = changed
             .iter()
             .filter_map(|slot| Some((u32::try_from(*slot).ok()?, &**records.get(*slot)?)))
             .collect();
@@ -73,21 +73,22 @@ impl Rankings {
         for (order, ranking) in SortKey::ALL.into_iter().zip(&mut self.all_agents) {
             *ranking = ranking.with(
                 &is_changed,
-                news.iter()
+                updated
+                    .iter()
                     .map(|(slot, record)| ranked(order, *slot, record))
                     .collect(),
             );
         }
 
         for (bit, ranking) in (0..).zip(&mut self.holders) {
-            let own = news
+            let holders = updated
                 .iter()
                 .filter(|(_, record)| has(record.capabilities, bit));
-            let own: Vec<Ranked> = own
+            let holders: Vec<Ranked> = holders
                 .map(|(slot, record)| ranked(SortKey::Score, *slot, record))
                 .collect();
-            if !own.is_empty() {
-                *ranking = ranking.with(&is_changed, own);
+            if !holders.is_empty() {
+                *ranking = ranking.with(&is_changed, holders);
             }
         }
     }

@@ -72,7 +72,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns whether this is only an id that awaits reuse, because its program was detached.
+    /// Returns whether the agent's program was detached, which leaves its id free for reuse.
     pub const fn is_vacant(&self) -> bool {
         self.capabilities.contains(Capabilities::ATTACHED) && self.name.is_none()
     }

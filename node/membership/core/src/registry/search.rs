@@ -48,8 +48,8 @@ impl Search {
         )
     }
 
-    /// Returns the hosts for which `view` needs no second opinion: those with a match and a current
-    /// heartbeat.
+    /// Returns the hosts in `view` that have a matching agent and a current heartbeat. They need
+    /// not be checked with another voter.
     ///
     /// A voter can replay an old heartbeat, so an offline match counts only in a search for offline
     /// agents.
@@ -65,9 +65,9 @@ impl Search {
     /// Returns up to `limit` sectors that may have a matching agent, in the order in which
     /// `requester` should ask them.
     ///
-    /// Only a summary can rule a sector out. Sectors with active agents come first: `own`, and then
-    /// the others with a chance that grows with their number of active agents. A lower limit gives
-    /// a prefix of the same order.
+    /// A sector is excluded only if its summary shows no match. Sectors with active agents come
+    /// first: `own`, and then the others in a pseudo-random order weighted by their number of
+    /// active agents. A lower limit gives a prefix of the same order.
     pub fn choose_sectors<'a>(
         &self,
         sectors: impl IntoIterator<Item = (SectorId, Option<&'a SectorSummary>)>,
@@ -103,11 +103,11 @@ impl Search {
             .collect()
     }
 
-    /// Returns up to `limit` hosts with a matching agent. Hosts with an active one come first, and
-    /// among them those that do not admit to being full.
+    /// Returns up to `limit` hosts with a matching agent. Hosts with an active agent come first,
+    /// and among them those that do not report a full queue.
     ///
-    /// The hosts are drawn for `requester`. They report their own speed, so Sybil hosts could take
-    /// every place that went to the fastest.
+    /// Within each group, the order is pseudo-random for each `requester`. It ignores speed,
+    /// because hosts report their own speed and Sybil hosts could claim to be the fastest.
     pub fn choose_hosts(
         &self,
         registry: &RegistryView,
@@ -136,7 +136,8 @@ impl Search {
             .collect()
     }
 
-    /// A name is matched even if its agent is offline, so that the requester can report that.
+    /// Returns whether the summarised sector may have a match. A name is matched even if its agent
+    /// is offline, so that the requester can report the agent as offline.
     fn may_match(&self, summary: &SectorSummary) -> bool {
         match self.name {
             Some(name) => summary.names.may_contain(name),

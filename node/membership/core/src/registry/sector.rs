@@ -148,7 +148,7 @@ impl Registry {
         &mut self,
         sector: SectorId,
         (from, to): (FencingToken, FencingToken),
-        told: impl IntoIterator<Item = (FencingToken, VerifiedBatch)>,
+        batches: impl IntoIterator<Item = (FencingToken, VerifiedBatch)>,
     ) -> Result<(), RegistryError> {
         if sector != self.view.sector {
             return Err(RegistryError::WrongSector {
@@ -163,7 +163,7 @@ impl Registry {
 
         let mut touched = Touched::new();
         let mut result = Ok(());
-        for (position, batch) in told {
+        for (position, batch) in batches {
             match self.batches.put_replicated(position, batch) {
                 Ok(committed) => touch(&mut touched, &committed.signed.batch),
                 Err(StoreError::Stale { .. }) => {}
@@ -206,10 +206,10 @@ impl Registry {
                 continue;
             };
             let place = view.host_index(*host)?;
-            if let Some((heartbeat, (_, known))) =
+            if let Some((heartbeat, (_, stored))) =
                 self.heartbeat_of(*host).zip(view.hosts.get_mut(place))
             {
-                *known = heartbeat;
+                *stored = heartbeat;
             }
 
             let agents: Box<dyn Iterator<Item = &AgentId>> = match touch {
@@ -245,11 +245,11 @@ impl Registry {
             version,
             ..SectorView::empty(self.view.sector)
         };
-        let heard = self
+        let heartbeats = self
             .registrations_of
             .keys()
             .filter_map(|host| Some((*host, self.heartbeat_of(*host)?)));
-        view.hosts = heard.collect();
+        view.hosts = heartbeats.collect();
 
         let mut unreported: BTreeMap<u32, u32> = BTreeMap::new();
         for registration in self.registrations.values() {
@@ -310,12 +310,12 @@ fn touch(touched: &mut Touched, batch: &HostBatch) {
         touched.insert(batch.host, Touch::All);
         return;
     }
-    let told = batch.reports.iter().map(|report| report.agent);
+    let reported = batch.reports.iter().map(|report| report.agent);
     if let Touch::Agents(agents) = touched
         .entry(batch.host)
         .or_insert_with(|| Touch::Agents(BTreeSet::new()))
     {
-        agents.extend(told);
+        agents.extend(reported);
     }
 }
 

@@ -15,12 +15,12 @@ pub const MAX_TRENDS: usize = 32_768;
 /// Impedance histories of agents and of whole sectors. The caller supplies the views and the time.
 #[derive(Debug, Default)]
 pub struct Trends {
-    sectors: BTreeMap<SectorId, Kept>,
+    sectors: BTreeMap<SectorId, SectorTrends>,
     agents: usize,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct SectorTrends {
     whole: History,
     /// Histories are boxed to save memory. B-tree nodes are often half empty, and each unused entry
     /// would otherwise be as large as a history.
@@ -41,32 +41,37 @@ impl Trends {
     /// Drops the histories of sectors for which `keep` returns `false`.
     pub fn retain(&mut self, keep: impl Fn(SectorId) -> bool) {
         self.sectors.retain(|sector, _| keep(*sector));
-        self.agents = self.sectors.values().map(|kept| kept.agents.len()).sum();
+        self.agents = self
+            .sectors
+            .values()
+            .map(|trends| trends.agents.len())
+            .sum();
     }
 
     /// Records a sample from a sector's view. Offline agents are skipped, because their last
     /// measurement is stale. Histories are dropped for agents that have left the view.
     pub fn record(&mut self, now: MeshTimeUs, view: &SectorView) {
         let minute = minute_of(now);
-        let kept = self.sectors.entry(view.sector()).or_default();
+        let trends = self.sectors.entry(view.sector()).or_default();
 
-        let before = kept.agents.len();
-        kept.agents.retain(|agent, _| view.get(*agent).is_some());
+        let before = trends.agents.len();
+        trends.agents.retain(|agent, _| view.get(*agent).is_some());
         self.agents = self
             .agents
-            .saturating_sub(before.saturating_sub(kept.agents.len()));
+            .saturating_sub(before.saturating_sub(trends.agents.len()));
 
         for record in view
             .iter()
             .filter(|record| view.state(record, now) != AgentState::Offline)
         {
-            if !kept.agents.contains_key(&record.agent) {
+            if !trends.agents.contains_key(&record.agent) {
                 if self.agents >= MAX_TRENDS {
                     continue;
                 }
                 self.agents = self.agents.saturating_add(1);
             }
-            kept.agents
+            trends
+                .agents
                 .entry(record.agent)
                 .or_default()
                 .record(minute, record.z_us, record.z_us);
@@ -74,7 +79,7 @@ impl Trends {
 
         let summary = view.summary(now);
         if let (Some(p50_us), Some(p95_us)) = (summary.z_p50_us(), summary.z_p95_us()) {
-            kept.whole.record(minute, p50_us, p95_us);
+            trends.whole.record(minute, p50_us, p95_us);
         }
     }
 
@@ -82,14 +87,14 @@ impl Trends {
     pub fn agent(&self, agent: AgentId) -> Option<&History> {
         self.sectors
             .values()
-            .find_map(|kept| kept.agents.get(&agent))
+            .find_map(|trends| trends.agents.get(&agent))
             .map(AsRef::as_ref)
     }
 
     /// Returns the history of a sector. `mean_us` tracks the median impedance of the sector's
     /// agents, and `worst_us` their 95th percentile.
     pub fn sector(&self, sector: SectorId) -> Option<&History> {
-        self.sectors.get(&sector).map(|kept| &kept.whole)
+        self.sectors.get(&sector).map(|trends| &trends.whole)
     }
 
     /// Returns the number of agents that have a history.

@@ -213,8 +213,8 @@ impl SectorView {
         view
     }
 
-    /// Returns what a summary tells searches: the names of all agents, and the capabilities of
-    /// those online at `now`.
+    /// Returns the data that a sector summary advertises to searches: the names of all agents, and
+    /// the capabilities of those online at `now`.
     pub fn advertised(&self, now: MeshTimeUs) -> (NameFilter, Capabilities) {
         let online = self
             .with_states(now)

@@ -4,9 +4,9 @@
 //! to stay online. [`SeatPlanner`] decides when the set changes, and [`must_stay`] tells which
 //! members the mesh cannot lose now.
 //!
-//! A validator keeps its seat while it works, and does not get it back after it was replaced. The
-//! seats therefore move to the machines that stay up. A single validator could certify any state,
-//! so it is always an operator.
+//! A validator keeps its seat (its place in the validator set) while it works, and does not get it
+//! back after it was replaced. Over time, the seats therefore move to the machines that stay up. A
+//! single validator could certify any state, so it is always an operator.
 
 #[cfg(test)]
 mod tests;
@@ -17,17 +17,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesh30k_ledger::features::members::PRIVATE_VALIDATORS;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 
-/// Time online before a member can get a seat. A new connection needs a moment until it carries
-/// gossip, and a new validator that misses the block that seats it stalls the ledger.
+/// Minimum time online before a member can become a validator. Gossip needs a moment to start on a
+/// new connection, and a new validator stalls the ledger if it misses the block that appoints it.
 pub const SETTLE_MS: u64 = 2_000;
-/// Time offline after which a spare member takes a validator's seat. A restart is shorter.
+/// Time offline after which a spare member replaces a validator. It is longer than a restart.
 pub const REPLACE_AFTER_MS: u64 = 30_000;
-/// Time offline after which a validator loses its seat although there is no spare. This needs a
-/// dependable member, which then continues as the only validator. A laptop would be worse than any
-/// two of three.
+/// Time offline after which a validator is removed although there is no spare. The set then shrinks
+/// to one validator, which must be dependable (see [`DEPENDABLE_AFTER_MS`]). A single laptop would
+/// be less available than the remaining two of three validators.
 pub const SHRINK_AFTER_MS: u64 = 300_000;
-/// Time online after which a reachable member is dependable. The only reachable member always is,
-/// because the mesh needs it anyway.
+/// Time online after which a reachable member counts as dependable. If only one member is
+/// reachable, it counts as dependable at once, because the mesh already depends on it as a relay.
 pub const DEPENDABLE_AFTER_MS: u64 = 24 * 3_600_000;
 /// A longer pause between two observations means that this machine was asleep.
 const ASLEEP_MS: u64 = 120_000;
@@ -82,11 +82,11 @@ impl SeatPlanner {
         let mut eligible: Vec<_> = self
             .members
             .values()
-            .filter(|(it, _)| it.is_online && !it.is_leaving)
+            .filter(|(member, _)| member.is_online && !member.is_leaving)
             .collect();
-        eligible.retain(|(it, since)| it.is_validator || now.since_ms(*since) >= SETTLE_MS);
+        eligible.retain(|(member, since)| member.is_validator || now.since_ms(*since) >= SETTLE_MS);
         let has_three = eligible.len() >= PRIVATE_VALIDATORS;
-        eligible.retain(|(it, _)| has_three || it.is_operator);
+        eligible.retain(|(member, _)| has_three || member.is_operator);
         let must_shrink = !has_three && self.lost_validator(now, SHRINK_AFTER_MS);
         eligible.sort_by_key(|member @ (it, since)| {
             let is_chosen_alone = must_shrink && self.is_dependable(now, member);
@@ -109,13 +109,17 @@ impl SeatPlanner {
         let current: BTreeSet<NodeId> = self.validators().map(|(it, _)| it.node).collect();
         let must_change = self
             .validators()
-            .any(|(it, _)| it.is_leaving || (current.len() == 1 && !it.is_operator))
+            .any(|(member, _)| member.is_leaving || (current.len() == 1 && !member.is_operator))
             || (has_three && is_short)
             || (must_shrink && self.is_dependable(now, best))
             || self.has_better_spare(now);
 
         let seats = if has_three { PRIVATE_VALIDATORS } else { 1 };
-        let chosen: BTreeSet<NodeId> = eligible.iter().take(seats).map(|(it, _)| it.node).collect();
+        let chosen: BTreeSet<NodeId> = eligible
+            .iter()
+            .take(seats)
+            .map(|(member, _)| member.node)
+            .collect();
         if !must_change || chosen == current {
             return None;
         }
@@ -128,15 +132,19 @@ impl SeatPlanner {
         let Some(own) = self.plan(now) else {
             return false;
         };
-        let kept = |plan: &[NodeId]| {
+        let count_retained = |plan: &[NodeId]| {
             self.validators()
-                .filter(|(it, _)| plan.contains(&it.node))
+                .filter(|(member, _)| plan.contains(&member.node))
                 .count()
         };
-        let is_online = |node: &NodeId| self.members.get(node).is_some_and(|(it, _)| it.is_online);
+        let is_online = |node: &NodeId| {
+            self.members
+                .get(node)
+                .is_some_and(|(member, _)| member.is_online)
+        };
         proposed.len() == own.len()
             && proposed.iter().all(is_online)
-            && kept(proposed) >= kept(&own)
+            && count_retained(proposed) >= count_retained(&own)
     }
 
     fn validators(&self) -> impl Iterator<Item = &(Candidate, TimeMs)> {
@@ -147,26 +155,26 @@ impl SeatPlanner {
 
     fn lost_validator(&self, now: TimeMs, for_ms: u64) -> bool {
         self.validators()
-            .any(|(it, since)| !it.is_online && now.since_ms(*since) >= for_ms)
+            .any(|(member, since)| !member.is_online && now.since_ms(*since) >= for_ms)
     }
 
     fn is_dependable(&self, now: TimeMs, (member, since): &(Candidate, TimeMs)) -> bool {
         let is_only_relay = self
             .members
             .values()
-            .filter(|(it, _)| it.is_reachable)
+            .filter(|(member, _)| member.is_reachable)
             .count()
             == 1;
         member.is_reachable && (is_only_relay || now.since_ms(*since) >= DEPENDABLE_AFTER_MS)
     }
 
     fn has_better_spare(&self, now: TimeMs) -> bool {
-        let is_better = |(it, since): &(Candidate, TimeMs)| {
-            let is_spare = it.is_online && !it.is_validator && !it.is_leaving;
-            is_spare && it.is_reachable && now.since_ms(*since) >= PROMOTE_AFTER_MS
+        let is_better = |(member, since): &(Candidate, TimeMs)| {
+            let is_spare = member.is_online && !member.is_validator && !member.is_leaving;
+            is_spare && member.is_reachable && now.since_ms(*since) >= PROMOTE_AFTER_MS
         };
-        self.validators().all(|(it, _)| it.is_online)
-            && self.validators().any(|(it, _)| !it.is_reachable)
+        self.validators().all(|(member, _)| member.is_online)
+            && self.validators().any(|(member, _)| !member.is_reachable)
             && self.members.values().any(is_better)
     }
 }
@@ -185,14 +193,15 @@ pub fn must_stay(members: &[Candidate], non_voting: &BTreeSet<NodeId>) -> Vec<No
     let has_one_relay =
         online().filter(|member| member.is_reachable).count() == 1 && online().count() > 2;
 
-    let is_seat_needed = |it: &Candidate| {
+    let is_seat_needed = |member: &Candidate| {
         if has_majority {
-            votes(it) && !has_spare_vote
+            votes(member) && !has_spare_vote
         } else {
-            it.is_validator
+            member.is_validator
         }
     };
-    let is_needed = |it: &&Candidate| is_seat_needed(it) || (it.is_reachable && has_one_relay);
+    let is_needed =
+        |member: &&Candidate| is_seat_needed(member) || (member.is_reachable && has_one_relay);
     online()
         .filter(is_needed)
         .map(|member| member.node)

@@ -24,8 +24,8 @@ pub struct DispatchedEvent {
     deadline: TimeUs,
     /// Number of selected agents in the sector that are emulated.
     emulated: u64,
-    /// Whether this is a cascade whose lead time depends only on the mesh, as far as the event
-    /// shows.
+    /// Whether the event is a cascade that has no reason to wait: it is not scheduled, has no
+    /// minimum and selects no programs. Only such events measure cascade latency.
     is_prompt_cascade: bool,
     /// Time at which a progress report first showed that the quorum was decided.
     decided_at: Option<TimeUs>,
@@ -145,8 +145,8 @@ impl DispatchedEvent {
     }
 }
 
-/// Counts the conflicts that the tally has as starts. A plain program can state a conflict only
-/// with its exit code.
+/// Counts the agents that started and then reported a conflict, which the tally counts as starts. A
+/// plain program can report a conflict only with its exit code.
 fn conflicts_after_start(tally: &Tally) -> u64 {
     let started = tally
         .outcomes

@@ -151,11 +151,7 @@ impl SliHistory {
         let Some(proposal) = outcome.canary else {
             return;
         };
-        match self
-            .canaries
-            .iter_mut()
-            .find(|(known, _)| *known == proposal)
-        {
+        match self.canaries.iter_mut().find(|(id, _)| *id == proposal) {
             Some((_, counts)) => counts.merge(&outcome.counts),
             None => self.canaries.push_back((proposal, outcome.counts)),
         }
@@ -198,14 +194,14 @@ impl SliHistory {
 
     /// Returns the data for a window that ends at `now`.
     pub fn excerpt(&self, now: TimeUs, window: Window) -> SliExcerpt {
-        let (by, kept) = match window {
+        let (by, stored) = match window {
             Window::Total | Window::Each(Granularity::Hour) => (Granularity::Hour, &self.hours),
             Window::Each(Granularity::Day) => (Granularity::Day, &self.days),
             Window::Canary(proposal) => {
                 let counts = self
                     .canaries
                     .iter()
-                    .find(|(known, _)| *known == proposal)
+                    .find(|(id, _)| *id == proposal)
                     .map(|(_, counts)| counts);
                 return SliExcerpt {
                     total: counts.cloned().unwrap_or_default(),
@@ -216,7 +212,7 @@ impl SliHistory {
 
         let periods: BTreeMap<_, _> = by
             .starts(now)
-            .filter_map(|start| Some((start, kept.get(&start)?.clone())))
+            .filter_map(|start| Some((start, stored.get(&start)?.clone())))
             .collect();
         let mut total = Counts::default();
         for counts in periods.values() {

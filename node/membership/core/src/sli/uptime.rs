@@ -53,16 +53,16 @@ impl AvailabilitySample {
             }
         }
 
-        let hosts = view
-            .hosts()
-            .filter(|(host, _)| !may_be_absent(*host))
-            .map(|(host, heard)| {
-                (
-                    host,
-                    (!heard.is_live(now) || down.contains(&host))
-                        .then_some(heard.last_heartbeat.wall),
-                )
-            });
+        let hosts =
+            view.hosts()
+                .filter(|(host, _)| !may_be_absent(*host))
+                .map(|(host, heartbeat)| {
+                    (
+                        host,
+                        (!heartbeat.is_live(now) || down.contains(&host))
+                            .then_some(heartbeat.last_heartbeat.wall),
+                    )
+                });
         Self {
             agents,
             hosts: hosts.collect(),

@@ -12,7 +12,8 @@ use super::Counts;
 use crate::registry::Record;
 use crate::work::WorkTotals;
 
-/// Unknown totals that began longer ago may have been counted in another sector.
+/// Maximum age of new totals that are counted in full when first seen. Older totals may already
+/// have been counted in another sector.
 const FRESH_US: i64 = 60_000_000;
 
 /// Converts the totals in the registry into counts, during one coordinator term.

@@ -69,12 +69,12 @@ impl DailyCounts {
             .collect();
         let splits =
             RECENT_DAYS.filter_map(|recent| days.split_at_checked(days.len().checked_sub(recent)?));
-        let found = splits.filter_map(|(baseline, recent)| compare(metric, baseline, recent));
-        found.max_by(|a, b| a.z_score.total_cmp(&b.z_score))
+        let regressions = splits.filter_map(|(baseline, recent)| compare(metric, baseline, recent));
+        regressions.max_by(|a, b| a.z_score.total_cmp(&b.z_score))
     }
 }
 
-/// One day's value, and its form for the test.
+/// One day's value, with the transformed value that the test uses.
 #[derive(Clone, Copy)]
 struct Day {
     value: u64,
@@ -147,8 +147,8 @@ fn has_minimum_effect(metric: Metric, before: u64, after: u64) -> bool {
     }
 }
 
-/// Returns how far `recent`, the typical one of `recent_days` days, lies above the mean of
-/// `baseline`.
+/// Returns by how many standard deviations `recent` lies above the mean of `baseline`. `recent` is
+/// the median of the last `recent_days` days.
 fn z_score(baseline: &[f64], recent: Day, recent_days: f64) -> f64 {
     let days = baseline.len() as f64;
     let mean = baseline.iter().sum::<f64>() / days;

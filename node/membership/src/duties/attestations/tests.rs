@@ -47,7 +47,7 @@ impl Ledger {
 }
 
 impl AttestationView for Ledger {
-    fn words(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord> {
+    fn attestations(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord> {
         self.records.get(&(period, sector)).cloned()
     }
     fn away(&self, _: SectorId) -> BTreeSet<NodeId> {

@@ -123,6 +123,6 @@ fn rotates_after_thirty_days_or_key_loss() {
         book.needs_new_generation(end, &lost, false),
         "still wanted until a generation is created"
     );
-    book.answered(&lost);
+    book.on_lost_key_replaced(&lost);
     assert!(!book.needs_new_generation(end, &lost, false), "once");
 }

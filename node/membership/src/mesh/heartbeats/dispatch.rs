@@ -36,7 +36,7 @@ const READ_WAIT: Duration = Duration::from_secs(2);
 /// Routes notices and answers requests.
 #[derive(Clone)]
 pub(in crate::mesh) struct Dispatcher {
-    pub(in crate::mesh) post: MeshTransport,
+    pub(in crate::mesh) transport: MeshTransport,
     pub(in crate::mesh) sectors: SectorHandle,
     pub(in crate::mesh) ledger: Arc<dyn MeshLedger>,
     pub(in crate::mesh) reports: Arc<dyn AgentReports>,
@@ -105,7 +105,10 @@ impl Dispatcher {
 
     fn on_inbound(&self, mut inbound: Inbound) {
         let received_us = wall_us();
-        let Some(opened) = self.post.decode_inbound::<ControlMessage>(&mut inbound) else {
+        let Some(opened) = self
+            .transport
+            .decode_inbound::<ControlMessage>(&mut inbound)
+        else {
             return;
         };
         if opened.as_ref().is_err_and(is_garbage) {
@@ -134,19 +137,19 @@ impl Dispatcher {
                 let _span = peer_span(&peer).entered();
                 // Ignore notices from peers that are not in the local roster yet, because they
                 // cannot be verified.
-                if let Some(from) = self.post.roster().load().node_of(&peer) {
+                if let Some(from) = self.transport.roster().load().node_of(&peer) {
                     self.on_notice(from, notice);
                 } else {
                     tracing::debug!("ignored notice: the peer is not in the local ledger");
                 }
             }
-            (Ok(question), Some(reply)) => {
-                self.on_request(&peer, question, received_us, (reply, permit));
+            (Ok(request), Some(reply)) => {
+                self.on_request(&peer, request, received_us, (reply, permit));
             }
             (Err(error), reply) => {
                 peer_span(&peer)
                     .in_scope(|| tracing::debug!(?error, "rejected invalid control message"));
-                self.post.metrics().count_drops("control-refused", 1);
+                self.transport.metrics().count_drops("control-refused", 1);
                 if let Some(reply) = reply {
                     reply.refuse("invalid message for the control lane");
                 }
@@ -159,17 +162,17 @@ impl Dispatcher {
     fn on_request(
         &self,
         peer: &PeerId,
-        question: ControlMessage,
+        request: ControlMessage,
         received_us: i64,
         pending: (Reply, Permit),
     ) {
-        let received = self.post.clock().reading().mesh_time(received_us);
+        let received = self.transport.clock().reading().mesh_time(received_us);
         let sectors = self.sectors.clone();
-        let asker = self.post.roster().load().node_of(peer);
-        let is_ordinary = self.post.is_ordinary();
+        let asker = self.transport.roster().load().node_of(peer);
+        let is_ordinary = self.transport.is_ordinary();
 
         // Cheap requests are answered here. The others must not hold up the dispatcher.
-        let answer = match question {
+        let answer = match request {
             ControlMessage::Notice(_) => return pending.0.refuse("a notice has no answer"),
             ControlMessage::GetMeshClock
             | ControlMessage::GetHealth { .. }
@@ -179,7 +182,7 @@ impl Dispatcher {
                 return pending.0.refuse("this node is not a hub or a validator");
             }
             ControlMessage::GetMeshClock => {
-                GetMeshClock::answer(&self.post.clock().answer(received_us))
+                GetMeshClock::answer(&self.transport.clock().answer(received_us))
             }
             ControlMessage::GetClock => GetClock::answer(&self.clock(TimeUs(received_us))),
             ControlMessage::Ping => Ping::answer(&()),
@@ -223,7 +226,7 @@ impl Dispatcher {
                 });
             }
             ControlMessage::GetReports => {
-                if !self.post.control().is_membership_closed() || sectors.is_retired() {
+                if !self.transport.control().is_membership_closed() || sectors.is_retired() {
                     return pending
                         .0
                         .refuse("this node reports its agents only in heartbeats");
@@ -262,7 +265,7 @@ impl Dispatcher {
             }
         };
 
-        self.post.reply(pending.0, answer);
+        self.transport.reply(pending.0, answer);
     }
 
     /// Replies from a separate task. The permit is held until then, which bounds the number of such
@@ -272,9 +275,9 @@ impl Dispatcher {
         (reply, permit): (Reply, Permit),
         answer: impl Future<Output = Bytes> + Send + 'static,
     ) {
-        let post = self.post.clone();
+        let transport = self.transport.clone();
         supervise::spawn("control-answer", async move {
-            post.reply(reply, answer.await);
+            transport.reply(reply, answer.await);
             drop(permit);
         });
     }
@@ -288,24 +291,26 @@ impl Dispatcher {
         read: impl FnOnce() -> Bytes + Send + 'static,
     ) {
         let readers = Arc::clone(&self.readers);
-        let post = self.post.clone();
-        let prefix = post.control().prefix_of(&peer);
+        let transport = self.transport.clone();
+        let prefix = transport.control().prefix_of(&peer);
         supervise::spawn("control-answer", async move {
             let Ok(_turn) = tokio::time::timeout(READ_WAIT, readers.acquire(peer, prefix, 1)).await
             else {
-                post.metrics().count_drops("control-reads", 1);
+                transport.metrics().count_drops("control-reads", 1);
                 return reply.busy();
             };
-            post.reply(reply, read());
+            transport.reply(reply, read());
             drop(permit);
         });
     }
 
+    /// Answers a clock request that arrived at `received`. Returns `None` unless this node is a
+    /// validator.
     fn clock(&self, received: TimeUs) -> Option<ClockStamps> {
         let is_validator = self
             .ledger
             .validators()
-            .is_ok_and(|validators| validators.contains(&self.post.me()));
+            .is_ok_and(|validators| validators.contains(&self.transport.me()));
         if is_validator {
             let ahead_us = debounced_ahead_us();
             let answered = TimeUs(wall_us()).plus_us(ahead_us);
@@ -338,16 +343,17 @@ impl Dispatcher {
                     .coordinators()
                     .get(sector)
                     .is_some_and(|coordinator| coordinator.node == from);
-                // The hub that an ordinary node polls can withhold a new coordinator.
-                let may_lead = self.post.is_ordinary()
-                    && voters(&self.post.roster().load(), sector).contains(&from);
+                // An ordinary node accepts the request from any voter, because the hub that it
+                // polls could hide a new coordinator.
+                let may_lead = self.transport.is_ordinary()
+                    && voters(&self.transport.roster().load(), sector).contains(&from);
                 if (leads || may_lead)
                     && self
                         .host
                         .try_send(HostSignal::AskFull { sector, newest })
                         .is_err()
                 {
-                    self.post.metrics().count_drops("control-signals", 1);
+                    self.transport.metrics().count_drops("control-signals", 1);
                 }
             }
         }
@@ -366,23 +372,23 @@ impl Dispatcher {
         };
         if !is_plausible_forward(&batches) {
             tracing::debug!(%cluster, batches = batches.len(), "dropped forwarded heartbeats: too large");
-            self.post.metrics().count_drops("control-oversized", 1);
+            self.transport.metrics().count_drops("control-oversized", 1);
             return;
         }
 
-        let now = self.post.now();
-        let holds = self
+        let now = self.transport.now();
+        let tenure_check = self
             .sectors
             .leases()
             .check_tenure(cluster, from, tenure, now);
         let verified: Vec<VerifiedBatch> = batches
             .into_iter()
-            .filter_map(|batch| self.verified(batch))
+            .filter_map(|batch| self.verify_batch(batch))
             .collect();
 
         {
             let coordinator = &mut voter_state.lock().coordinator;
-            match holds {
+            match tenure_check {
                 Ok(()) => coordinator.on_forward(from, verified, now),
                 // Accept the batches anyway: they are signed by their hosts, so the forwarder does
                 // not matter.
@@ -404,15 +410,15 @@ impl Dispatcher {
     /// the coordinator, at most once.
     fn on_batch(&self, from: NodeId, sector: SectorId, signed: SignedHostBatch) {
         let host = signed.batch.host;
-        let now = self.post.now();
-        let Some(batch) = self.verified(signed) else {
+        let now = self.transport.now();
+        let Some(batch) = self.verify_batch(signed) else {
             return;
         };
 
-        let home = assigned_cluster(&self.post.roster().load(), host, sector);
+        let home = assigned_cluster(&self.transport.roster().load(), host, sector);
         let batch = match home {
             Some(home) if !self.sectors.is_retired() => {
-                match self.lead_relays.take(home, batch, now) {
+                match self.lead_relays.try_queue(home, batch, now) {
                     Some(batch) => batch,
                     None => return,
                 }
@@ -435,20 +441,20 @@ impl Dispatcher {
             .get(sector)
             .map(|coordinator| coordinator.node);
         if from == host
-            && let Some(target) = coordinator.filter(|target| *target != self.post.me())
+            && let Some(target) = coordinator.filter(|target| *target != self.transport.me())
         {
             let notice = ControlNotice::Batch {
                 sector,
                 batch: batch.into_signed(),
             };
-            self.post.notify(target, notice);
+            self.transport.notify(target, notice);
         }
     }
 
     /// Handles a cluster lead's report that a host is silent or has recovered. The host is marked
     /// as down only if this node has no connection to it either.
     fn on_suspicion(&self, from: NodeId, cluster: ClusterId, host: NodeId, is_cleared: bool) {
-        let now = self.post.now();
+        let now = self.transport.now();
         let leads = self
             .sectors
             .leases()
@@ -466,7 +472,7 @@ impl Dispatcher {
         if is_cleared {
             tracing::debug!(%host, %cluster, "cluster lead hears the suspected host again");
             voter_state.lock().coordinator.on_seen(host, now);
-        } else if !self.post.reaches(host) {
+        } else if !self.transport.reaches(host) {
             tracing::debug!(%host, %cluster, "suspected host is not connected; it will get no lease");
             voter_state.lock().coordinator.on_down(host);
         } else {
@@ -475,27 +481,27 @@ impl Dispatcher {
         voter_state.wake();
     }
 
-    fn verified(&self, signed: SignedHostBatch) -> Option<VerifiedBatch> {
+    fn verify_batch(&self, signed: SignedHostBatch) -> Option<VerifiedBatch> {
         let host = signed.batch.host;
-        let Some(key) = self.post.host_key(host) else {
+        let Some(key) = self.transport.host_key(host) else {
             tracing::debug!(%host, "dropped heartbeat batch: the host is not in the local ledger");
             return None;
         };
 
         if !signed
             .batch
-            .has_plausible_size(self.post.roster().load().hosted_by(host).count())
+            .has_plausible_size(self.transport.roster().load().hosted_by(host).count())
         {
             tracing::debug!(%host, "dropped heartbeat batch: too large for the host's agents");
-            self.post.metrics().count_drops("control-oversized", 1);
+            self.transport.metrics().count_drops("control-oversized", 1);
             return None;
         }
 
-        match signed.verify(self.post.context(), &key) {
+        match signed.verify(self.transport.context(), &key) {
             Ok(batch) => Some(batch),
             Err(error) => {
                 tracing::warn!(rate_limited = true, %host, %error, "rejected heartbeat batch from host");
-                self.post.metrics().count_drops("control-unsigned", 1);
+                self.transport.metrics().count_drops("control-unsigned", 1);
                 None
             }
         }

@@ -46,7 +46,7 @@ struct SectorHeartbeats {
 
 struct Host {
     me: NodeId,
-    post: MeshTransport,
+    transport: MeshTransport,
     sectors: SectorHandle,
     reports: Arc<dyn AgentReports>,
     heartbeats: BTreeMap<SectorId, SectorHeartbeats>,
@@ -57,19 +57,19 @@ struct Host {
 /// Sends heartbeats until cancelled, or until the node stops hosting because its software is
 /// outdated. Then sends a last batch that announces the departure.
 pub(in crate::mesh) async fn run(
-    post: &MeshTransport,
+    transport: &MeshTransport,
     sectors: &SectorHandle,
     reports: &Arc<dyn AgentReports>,
     signals: &mut mpsc::Receiver<HostSignal>,
     stop: &CancellationToken,
 ) {
-    let post = post.clone();
+    let transport = transport.clone();
     let sectors = sectors.clone();
     let reports = Arc::clone(reports);
-    let signed_by = post.key().public();
+    let signed_by = transport.key().public();
     let mut host = Host {
-        me: post.me(),
-        post,
+        me: transport.me(),
+        transport,
         sectors,
         reports,
         heartbeats: BTreeMap::new(),
@@ -95,7 +95,7 @@ pub(in crate::mesh) async fn run(
             () = shared_tick::sleep(every) => {}
         }
     }
-    host.leave_batch();
+    host.send_leave_batches();
 }
 
 impl Host {
@@ -108,7 +108,7 @@ impl Host {
     fn on_signal(&mut self, signal: HostSignal) {
         let HostSignal::AskFull { sector, newest } = signal;
         if let Some(heartbeat) = self.heartbeats.get_mut(&sector) {
-            if is_plausible_sequence(newest, self.post.now()) {
+            if is_plausible_sequence(newest, self.transport.now()) {
                 heartbeat.sender.on_stale(newest);
             }
             heartbeat.sender.on_full_requested();
@@ -120,7 +120,7 @@ impl Host {
         self.observe();
         self.renew_signatures();
 
-        let now = self.post.now();
+        let now = self.transport.now();
         let mut due = Vec::new();
         for (sector, heartbeat) in &mut self.heartbeats {
             let committed = self.sectors.registry().committed(*sector, self.me);
@@ -150,7 +150,7 @@ impl Host {
             due.extend(
                 heartbeat
                     .sender
-                    .poll(now, self.post.stamp())
+                    .poll(now, self.transport.stamp())
                     .map(|batch| (*sector, batch)),
             );
         }
@@ -163,8 +163,8 @@ impl Host {
     /// Resends all reports after a key rotation, so that other nodes can verify the stored batches
     /// with the new host key.
     fn renew_signatures(&mut self) {
-        let signs = self.post.key().public();
-        if std::mem::replace(&mut self.signed_by, signs) != signs {
+        let current_key = self.transport.key().public();
+        if std::mem::replace(&mut self.signed_by, current_key) != current_key {
             for heartbeat in self.heartbeats.values_mut() {
                 heartbeat.sender.on_full_requested();
             }
@@ -173,7 +173,7 @@ impl Host {
 
     /// Samples the agents' reports and groups them by sector, according to the ledger.
     fn observe(&mut self) {
-        let roster = self.post.roster().load();
+        let roster = self.transport.roster().load();
         let mut seen: BTreeMap<SectorId, BTreeSet<AgentId>> = BTreeMap::new();
         for report in self.reports.reports() {
             let Some(agent) = roster
@@ -222,13 +222,13 @@ impl Host {
     /// Sends a batch to this host's cluster lead, or to the coordinator if that lead is unknown or
     /// unreachable. An ordinary node also sends some batches to a second hub; see [`CopyTimer`].
     fn send(&mut self, sector: SectorId, batch: HostBatch) {
-        let now = self.post.now();
-        let roster = self.post.roster().load();
+        let now = self.transport.now();
+        let roster = self.transport.roster().load();
         let lead = assigned_cluster(&roster, self.me, sector)
             .and_then(|cluster| self.sectors.leases().lead_of(cluster, now));
         let lead = lead
             .map(|(node, _)| node)
-            .filter(|node| self.post.reaches(*node));
+            .filter(|node| self.transport.reaches(*node));
         let target = lead.or_else(|| {
             self.sectors
                 .coordinators()
@@ -241,18 +241,18 @@ impl Host {
             return;
         };
 
-        let batch = batch.sign(self.post.context(), &self.post.key());
+        let batch = batch.sign(self.transport.context(), &self.transport.key());
         if self
             .heartbeats
             .get_mut(&sector)
-            .is_some_and(|heartbeat| heartbeat.copy_timer.should_copy(now))
+            .is_some_and(|heartbeat| heartbeat.copy_timer.begin_copy_if_due(now))
             && let Some(hub) = self
                 .sectors
                 .feeds()
                 .second_hub(sector)
                 .filter(|hub| *hub != target)
         {
-            self.post.notify(
+            self.transport.notify(
                 hub,
                 ControlNotice::Batch {
                     sector,
@@ -261,14 +261,14 @@ impl Host {
             );
         }
 
-        self.post.metrics().beats.inc();
-        self.post
+        self.transport.metrics().beats.inc();
+        self.transport
             .notify(target, ControlNotice::Batch { sector, batch });
     }
 
-    fn leave_batch(&mut self) {
-        let now = self.post.now();
-        let stamp = self.post.stamp();
+    fn send_leave_batches(&mut self) {
+        let now = self.transport.now();
+        let stamp = self.transport.stamp();
         let last: Vec<_> = self
             .heartbeats
             .iter_mut()

@@ -41,14 +41,19 @@ struct KeepaliveFilter(BTreeMap<SectorId, TimeUs>);
 
 impl KeepaliveFilter {
     /// Returns whether a relay's action should be sent, and if so records the send.
-    fn should_send(&mut self, sector: SectorId, action: &AggregatorAction, now: TimeUs) -> bool {
-        let is_only_alive =
+    fn record_send_if_needed(
+        &mut self,
+        sector: SectorId,
+        action: &AggregatorAction,
+        now: TimeUs,
+    ) -> bool {
+        let is_keepalive =
             matches!(action, AggregatorAction::Forward(batches) if batches.is_empty());
-        let is_known = self
+        let was_sent_recently = self
             .0
             .get(&sector)
             .is_some_and(|at| now.since_us(*at) < ALIVE_GAP_US);
-        if is_only_alive && is_known {
+        if is_keepalive && was_sent_recently {
             return false;
         }
         if matches!(action, AggregatorAction::Forward(_)) {
@@ -67,7 +72,7 @@ impl KeepaliveFilter {
 #[derive(Clone, Default)]
 pub(in crate::mesh) struct HeartbeatRelays {
     relays: Arc<Mutex<BTreeMap<ClusterId, Relay>>>,
-    came: Arc<Notify>,
+    batch_queued: Arc<Notify>,
 }
 
 impl HeartbeatRelays {
@@ -77,23 +82,23 @@ impl HeartbeatRelays {
 
     /// Queues a host's batch if this node leads the host's assigned cluster, `home`. Otherwise
     /// returns the batch.
-    pub(in crate::mesh) fn take(
+    pub(in crate::mesh) fn try_queue(
         &self,
         home: ClusterId,
         batch: VerifiedBatch,
         now: TimeUs,
     ) -> Option<VerifiedBatch> {
-        let left = self.with(|relays| match relays.get_mut(&home) {
+        let returned = self.with(|relays| match relays.get_mut(&home) {
             Some(relay) => {
                 relay.aggregator.push(batch, now);
                 None
             }
             None => Some(batch),
         });
-        if left.is_none() {
-            self.came.notify_one();
+        if returned.is_none() {
+            self.batch_queued.notify_one();
         }
-        left
+        returned
     }
 
     /// Returns the time until the first non-empty relay is due, or `None` if all relays are empty.
@@ -110,8 +115,8 @@ impl HeartbeatRelays {
     }
 
     /// Adds and removes relays to match the leases that this node holds.
-    fn set_led(&self, led: &BTreeMap<ClusterId, Tenure>, post: &MeshTransport, now: TimeUs) {
-        let roster = post.roster().load();
+    fn set_led(&self, led: &BTreeMap<ClusterId, Tenure>, transport: &MeshTransport, now: TimeUs) {
+        let roster = transport.roster().load();
         self.with(|relays| {
             for cluster in relays.keys().filter(|cluster| !led.contains_key(*cluster)) {
                 let _span = sector_span(cluster.sector).entered();
@@ -162,16 +167,16 @@ impl HeartbeatRelays {
 /// Relays heartbeats until cancelled.
 pub(in crate::mesh) async fn run(
     lead_relays: &HeartbeatRelays,
-    post: &MeshTransport,
+    transport: &MeshTransport,
     sectors: &SectorHandle,
     stop: &CancellationToken,
 ) {
-    let me: NodeId = post.me();
+    let me: NodeId = transport.me();
     // This loop is restarted after a panic, which may have left the relays inconsistent.
     lead_relays.with(BTreeMap::clear);
     let mut keepalives = KeepaliveFilter::default();
     loop {
-        let now = post.now();
+        let now = transport.now();
         // A node with outdated software stops sending keepalives, so that its leases move to other
         // nodes.
         let led = if sectors.is_retired() {
@@ -179,27 +184,28 @@ pub(in crate::mesh) async fn run(
         } else {
             sectors.leases().led_by(me, now)
         };
-        post.metrics()
+        transport
+            .metrics()
             .set_leads("lead", i64::try_from(led.len()).unwrap_or(i64::MAX));
-        lead_relays.set_led(&led, post, now);
+        lead_relays.set_led(&led, transport, now);
         keepalives.retain(&led);
         for (cluster, tenure, action) in lead_relays.poll(now) {
-            if keepalives.should_send(cluster.sector, &action, now) {
-                act(post, sectors.coordinators(), cluster, tenure, action);
+            if keepalives.record_send_if_needed(cluster.sector, &action, now) {
+                send_to_coordinator(transport, sectors.coordinators(), cluster, tenure, action);
             }
         }
-        let until_due = lead_relays.until_due(post.now());
+        let until_due = lead_relays.until_due(transport.now());
         tokio::select! {
             () = stop.cancelled() => return,
-            () = lead_relays.came.notified() => {}
+            () = lead_relays.batch_queued.notified() => {}
             () = tokio::time::sleep(until_due.unwrap_or_default()), if until_due.is_some() => {}
             () = shared_tick::sleep(POLL_INTERVAL) => {}
         }
     }
 }
 
-fn act(
-    post: &MeshTransport,
+fn send_to_coordinator(
+    transport: &MeshTransport,
     coordinators: &Coordinators,
     cluster: ClusterId,
     tenure: Tenure,
@@ -223,8 +229,8 @@ fn act(
         AggregatorAction::Cleared { host } => ControlNotice::Cleared { cluster, host },
     };
 
-    post.metrics().beats.inc();
-    post.notify(coordinator.node, notice);
+    transport.metrics().beats.inc();
+    transport.notify(coordinator.node, notice);
 }
 
 #[cfg(test)]
@@ -245,7 +251,7 @@ mod tests {
             for cluster in (0..10).filter(|cluster| cluster % 4 == look % 4) {
                 let sector = if cluster < 8 { here } else { there };
                 *sent.entry(sector).or_default() +=
-                    u32::from(keepalives.should_send(sector, &alive, now));
+                    u32::from(keepalives.record_send_if_needed(sector, &alive, now));
             }
         }
         assert_eq!(sent, BTreeMap::from([(here, 10), (there, 10)]));
@@ -255,13 +261,14 @@ mod tests {
         };
         let now = TimeUs(10 * second_us);
         assert!(
-            keepalives.should_send(here, &alive, now) && !keepalives.should_send(here, &alive, now)
+            keepalives.record_send_if_needed(here, &alive, now)
+                && !keepalives.record_send_if_needed(here, &alive, now)
         );
         assert!(
-            keepalives.should_send(here, &suspect, now),
+            keepalives.record_send_if_needed(here, &suspect, now),
             "a suspicion goes out at once"
         );
         keepalives.retain(&BTreeMap::new());
-        assert!(keepalives.should_send(here, &alive, now));
+        assert!(keepalives.record_send_if_needed(here, &alive, now));
     }
 }

@@ -1,4 +1,4 @@
-//! What a reply finally answers, and the votes for it.
+//! The final answer of a reply, and majority voting over such answers.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -13,14 +13,14 @@ use super::spelling;
 /// The part of a reply that is compared with other replies. It displays as one line.
 #[derive(Clone, Debug)]
 pub struct FinalAnswer {
-    /// As the model wrote it, without markup.
+    /// The answer as the model wrote it, without markup.
     text: String,
     /// The form that is compared.
     canonical: String,
     extent: Extent,
 }
 
-/// How much of its reply a final answer is.
+/// How much of the reply a [`FinalAnswer`] covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Extent {
     /// Only the answer.
@@ -54,7 +54,7 @@ impl FinalAnswer {
         (json.is_object() || json.is_array()).then(|| Self::short(Self::of_json(json).text()))
     }
 
-    /// Returns an answer that a reply has set apart.
+    /// Wraps a short answer that was extracted from a reply.
     pub(super) fn short(text: &str) -> Self {
         Self {
             text: text.to_owned(),
@@ -81,7 +81,8 @@ impl FinalAnswer {
         }
     }
 
-    /// Returns a whole reply as an answer, if it has one line. Longer ones are hardly ever equal.
+    /// Uses a one-line reply as the answer. Returns `None` for longer replies, which are almost
+    /// never equal.
     pub(super) fn of_line(reply: &str) -> Option<Self> {
         let line = spelling::unwrapped(without_full_stop(reply.trim()));
         (line.lines().count() == 1).then(|| Self {
@@ -142,10 +143,10 @@ fn normalise(json: &mut Value) {
     }
 }
 
-/// An answer, and those who gave it.
+/// An answer and the voters who gave it.
 #[derive(Clone, Debug)]
 pub struct Group<Voter> {
-    /// The answer in the form of the first voter.
+    /// The answer as the first voter spelled it.
     pub answer: FinalAnswer,
     pub voters: Vec<Voter>,
 }

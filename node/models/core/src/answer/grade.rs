@@ -36,13 +36,14 @@ pub struct Grade {
 pub enum Basis {
     /// The reply's final answer was compared with the known ones.
     FinalAnswer,
-    /// The final answer is a known one, apart from a unit, a remark after it or the case of its
+    /// The final answer matches a known one, ignoring a unit, a trailing remark or the case of its
     /// first letter.
     Lenient,
     /// The reply marks no answer, so it was searched for the words of a known one. This also finds
     /// "Paris" in "It is not Paris".
     Search,
-    /// The reply marks no answer, and a search would mean nothing. It counts as wrong.
+    /// The reply marks no answer, and a text search would be unreliable, as for a multiple-choice
+    /// question. The reply counts as wrong.
     Unread,
 }
 
@@ -96,7 +97,8 @@ impl Question {
     }
 }
 
-/// Returns whether `answer` is `known` with a unit, or with the other case at a word's start.
+/// Returns whether `answer` differs from `known` only by a unit (`5 km` for `5`) or by the case of
+/// its first letter (`paris` for `Paris`).
 fn has_only_minor_difference(answer: &FinalAnswer, known: &FinalAnswer) -> bool {
     if let Some(known) = spelling::number(known.text()) {
         let quantity = QUANTITY.captures(answer.text());

@@ -1,4 +1,4 @@
-//! The markers with which a reply sets its final answer apart.
+//! Finds the answer markers in a reply, such as `Answer:`, `<answer>` and `\boxed{}`.
 
 use std::sync::LazyLock;
 
@@ -29,14 +29,16 @@ pub(super) enum Marked {
     Prose(Vec<String>),
 }
 
-/// Returns whether a request names one of the markers, and so has a format of its own.
+/// Returns whether a request mentions a marker, which means that it prescribes its own answer
+/// format.
 pub fn names_a_marker(request: &str) -> bool {
     [r#""answer""#, "<answer>", r"\boxed"]
         .iter()
         .any(|marker| request.contains(marker))
 }
 
-/// Returns what the reply marks with the most explicit kind of marker that it has.
+/// Returns the marked answers. If the reply has several kinds of marker, the most explicit kind
+/// wins.
 pub(super) fn find(reply: &str) -> Option<Marked> {
     let labelled: Vec<&str> = texts_after(&LABEL, reply).collect();
     // A reply may box the result of a step, and label its answer afterwards.

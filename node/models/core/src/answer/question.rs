@@ -109,7 +109,8 @@ impl Question {
         self.delimited(text)
     }
 
-    /// The rule for unmarked numbers and choices. If other lines look the same, they are a list.
+    /// Reads an unmarked number or option letter from the last line. Returns `None` if another line
+    /// has the same form, because the lines are then probably a list.
     fn last_line(&self, reply: &str) -> Option<FinalAnswer> {
         let mut lines = reply.trim().lines().rev();
         let last = lines.next()?;
@@ -131,7 +132,8 @@ impl Question {
             .map(FinalAnswer::short)
     }
 
-    /// Returns the letter of `B`, `(B)` or `B) Jupiter`, unless the text has another option's.
+    /// Extracts the letter from `B`, `(B)` or `B) Jupiter`. Returns `None` if the text also
+    /// mentions another option.
     fn option<'a>(&self, text: &'a str) -> Option<&'a str> {
         let letter = CHOSEN.captures(text)?.get(1)?.as_str();
         let is_option = |word: &str| word.chars().all(|it| self.options.contains(&it));
@@ -142,7 +144,7 @@ impl Question {
     }
 }
 
-/// Removes the full stop of a sentence. That of `cd ..` or `git add .` stays.
+/// Removes a sentence's final full stop, but keeps the dots in `cd ..` and `git add .`.
 pub(super) fn without_full_stop(text: &str) -> &str {
     match text.strip_suffix(['.', '。']) {
         Some(sentence) if !sentence.ends_with([' ', '.', '/']) => sentence,

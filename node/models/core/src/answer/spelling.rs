@@ -23,7 +23,7 @@ const WRAPPERS: [(&str, &str); 11] = [
     ("\"", "\""),
     ("'", "'"),
 ];
-/// The limit keeps the work linear in the length of a hostile reply.
+/// Maximum nesting of wrappers. It keeps the work linear in the length of a hostile reply.
 const WRAPPERS_MAX: usize = 4;
 
 /// A decimal number, or an amount of dollars. A leading zero makes it a text, such as a postcode.
@@ -40,9 +40,9 @@ pub(super) fn unwrapped(mut answer: &str) -> &str {
     for _ in 0..WRAPPERS_MAX {
         let inner = WRAPPERS.iter().find_map(|(start, end)| {
             let inner = answer.strip_prefix(start)?.strip_suffix(end)?;
-            // In `'a', 'b'`, the first and the last mark are no pair.
+            // In `'a', 'b'`, the first and last quotes do not form a pair.
             let is_pair = !inner.contains(end);
-            // Only in a quoted string do the outer spaces belong to the answer.
+            // Outer spaces are part of the answer only inside a quoted string.
             let is_string = matches!(*end, "\"" | "'");
             is_pair.then(|| if is_string { inner } else { inner.trim() })
         });

@@ -17,7 +17,7 @@ pub struct Completion {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Choice {
     index: u64,
-    /// As the server has sent it. See [`Self::answer`].
+    /// The raw text, which may include the model's reasoning. See [`Self::answer`].
     pub text: String,
     pub reasoning: String,
     pub tool_calls: Vec<ToolCall>,
@@ -35,8 +35,8 @@ pub struct ToolCall {
     pub arguments: String,
 }
 
-/// Limit on the choices of an answer and the tool calls of a choice that are kept apart. Any more
-/// join the last.
+/// Maximum number of choices per answer, and of tool calls per choice. Any further ones are merged
+/// into the last.
 const ITEMS_MAX: usize = 128;
 const THOUGHTS_START: &str = "<think>";
 const THOUGHTS_END: &str = "</think>";
@@ -101,8 +101,8 @@ impl Completion {
 }
 
 impl Choice {
-    /// Returns the end of the text that follows the model's thoughts. Many servers leave those in
-    /// the text. It is empty while the model thinks.
+    /// Returns the text after the `<think>` block, which many servers leave in the output. The
+    /// result is empty while the model is still reasoning.
     pub fn answer(&self) -> &str {
         let text = self.text.trim_start();
         if let Some(thoughts) = text.strip_prefix(THOUGHTS_START) {
@@ -113,8 +113,8 @@ impl Choice {
             return "";
         }
 
-        // Some chat templates put the opening tag in the prompt. A reply that explains the tags has
-        // both.
+        // Some chat templates put the opening tag in the prompt, so only the closing tag appears
+        // here. If both appear, the reply is merely talking about the tags.
         match text.split_once(THOUGHTS_END) {
             Some((thoughts, answer))
                 if thoughts.ends_with('\n') && !thoughts.contains(THOUGHTS_START) =>
@@ -138,13 +138,13 @@ impl Choice {
                 .as_u64()
                 .and_then(|index| index.try_into().ok())
                 .unwrap_or(usize::MAX);
-            let Some(known) = slot(&mut self.tool_calls, position, ToolCall::default) else {
+            let Some(tool_call) = slot(&mut self.tool_calls, position, ToolCall::default) else {
                 continue;
             };
             let function = field(call, "function");
-            known.id += text(call, "id");
-            known.name += text(function, "name");
-            known.arguments += text(function, "arguments");
+            tool_call.id += text(call, "id");
+            tool_call.name += text(function, "name");
+            tool_call.arguments += text(function, "arguments");
         }
 
         if let Some(reason) = finish_reason {
@@ -163,11 +163,11 @@ impl Choice {
                 .collect()
         };
 
-        for (known, whole) in [
+        for (streamed, whole) in [
             (&mut self.text, joined("message")),
             (&mut self.reasoning, joined("reasoning")),
         ] {
-            *known += whole.strip_prefix(known.as_str()).unwrap_or(&whole);
+            *streamed += whole.strip_prefix(streamed.as_str()).unwrap_or(&whole);
         }
         for item in items(response, "output") {
             self.read_call(item);
@@ -193,11 +193,11 @@ impl Choice {
         };
         if text(item, "type") == "function_call"
             && !self.tool_calls.contains(&call)
-            && let Some(known) = slot(&mut self.tool_calls, usize::MAX, ToolCall::default)
+            && let Some(tool_call) = slot(&mut self.tool_calls, usize::MAX, ToolCall::default)
         {
-            known.arguments.push_str(&call.arguments);
-            *known = ToolCall {
-                arguments: std::mem::take(&mut known.arguments),
+            tool_call.arguments.push_str(&call.arguments);
+            *tool_call = ToolCall {
+                arguments: std::mem::take(&mut tool_call.arguments),
                 ..call
             };
         }

@@ -81,7 +81,7 @@ pub fn write_form(json: &[u8]) -> Result<Vec<u8>, Refusal> {
     });
 
     let mut form = Vec::new();
-    // The request's check takes a null for a missing field.
+    // Skip nulls, because `check_request` treats a null as a missing field.
     for (count, (name, value)) in parts.filter(|(_, value)| !value.is_null()).enumerate() {
         if count >= PARTS_MAX {
             return Err(too_many_parts());

@@ -108,7 +108,7 @@ pub struct RequestNeeds {
 /// How well a server suits a request. A smaller value is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fit {
-    /// Nothing is known to stand in the way.
+    /// The server can answer at once, as far as this node knows.
     Warm,
     /// The server must first load the model.
     Cold,

@@ -57,8 +57,8 @@ impl Prompt {
         };
 
         let estimated_tokens = estimate_tokens_of(&request);
-        // The estimate misses text in unknown places, and the other measure misses text that looks
-        // like Base64.
+        // Take the larger of two measures. The estimate misses text in unknown fields, and
+        // `bytes_without_media` misses text that looks like Base64.
         let estimated_bytes = (estimated_tokens as usize).saturating_mul(BYTES_PER_TOKEN);
         let bytes = bytes_without_media(&request)
             .max(estimated_bytes)
@@ -149,7 +149,8 @@ impl Meter {
         }
 
         if self.head.format == Format::Text {
-            // A program reports its count at the end, so this must be too low rather than too high.
+            // A program reports its token count only at the end, and usage never decreases. So
+            // underestimate until then.
             self.raise(Usage {
                 prompt_tokens: 0,
                 completion_tokens: tokens_of(self.text_bytes / 2),
@@ -211,6 +212,7 @@ impl Meter {
         }
     }
 
+    /// Increases the usage to `usage`, capped at [`Self::ceiling`]. It never decreases.
     fn raise(&mut self, usage: Usage) {
         self.usage = self.usage.at_least(usage.at_most(self.ceiling()));
     }
@@ -270,11 +272,11 @@ impl Meter {
             completion_tokens,
         });
         self.has_separate_counts |= payload.is_later_infill();
-        self.reported = payload
-            .usage()
-            .or(partly_reported)
-            .or(self.reported)
-            .filter(|_| !self.has_separate_counts);
+        self.reported = if self.has_separate_counts {
+            None
+        } else {
+            payload.usage().or(partly_reported).or(self.reported)
+        };
     }
 }
 

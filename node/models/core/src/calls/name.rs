@@ -28,7 +28,7 @@ pub struct ModelAddress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owners {
     /// In a private mesh, the members that [`mesh30k_agents_core::names`] selects. On a public
-    /// network, the first owner that this node used the name with.
+    /// network, the owner that this node first used for the name (trust on first use).
     Default,
     Any,
     Only(AccountId),

@@ -12,7 +12,8 @@ use super::ModelAddress;
 pub const RESTART_WAIT_MS: u64 = 20_000;
 /// A model is expected back for this long after it was last served.
 const RECENT_MS: u64 = 120_000;
-/// A model that has not returned is forgotten after this time, because it may have returned unseen.
+/// An outage is forgotten after this time, because the model may have come back and failed again
+/// without this node noticing.
 const FORGET_MS: u64 = 3_600_000;
 /// Maximum number of remembered models.
 const MODELS_MAX: usize = 4_096;
@@ -35,8 +36,9 @@ impl Outages {
 
     /// Returns whether to wait for a model whose lookup or call has failed with `code`.
     ///
-    /// An agent that is registered but absent gets one wait even if it has not served this node,
-    /// because nothing says since when it is absent. An unknown name and a refusal get none.
+    /// A registered but absent agent gets one wait even if it has never served this node, because
+    /// the start of its outage is unknown. Unknown names and refusals get no wait. The first call
+    /// of an outage records its deadline.
     pub fn is_expected(&mut self, address: ModelAddress, code: FailureCode, now: TimeMs) -> bool {
         let mut until = match code {
             FailureCode::Absent => now.plus_ms(RESTART_WAIT_MS),

@@ -1,9 +1,10 @@
 //! Reader for the JSON of a model server's answer.
 //!
-//! An answer is in a format of OpenAI, Anthropic or llama.cpp, whole or as a stream. [`Payload`]
-//! finds the text, the token counts and the end in all of them. It goes by the form and not by the
-//! endpoint, because a server can send any form. [`Completion`](super::Completion) assembles that
-//! text, the [`Meter`](super::Meter) counts it, and the output checks search it.
+//! An answer is in the format of OpenAI, Anthropic or llama.cpp, whole or streamed. [`Payload`]
+//! finds the text, the token counts and the end in all of them. It detects the format from the JSON
+//! and not from the endpoint, because a server can send any format.
+//! [`Completion`](super::Completion) assembles that text, the [`Meter`](super::Meter) counts it,
+//! and the output checks search it.
 
 use mesh30k_agents_core::Usage;
 use mesh30k_types::json::parse_untrusted;
@@ -52,7 +53,8 @@ pub(crate) struct BlockUpdate<'a> {
 }
 
 impl<'a> ChoiceUpdate<'a> {
-    /// Returns what is new. A message next to a delta only repeats the deltas.
+    /// Returns the newly generated content. A delta takes precedence, because a message next to it
+    /// only repeats earlier deltas.
     pub(crate) fn addition(&self) -> &'a Value {
         self.delta
             .or(self.message)
@@ -193,8 +195,7 @@ impl Payload {
             .filter(|content| content.is_string())
     }
 
-    /// Returns whether this belongs to an infill or a llama.cpp completion with several choices,
-    /// and not to the first.
+    /// Returns whether this is the second or a later choice of an infill or a llama.cpp completion.
     pub(crate) fn is_later_infill(&self) -> bool {
         self.infill().is_some()
             && field(&self.json, "index")

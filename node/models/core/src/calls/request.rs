@@ -75,7 +75,7 @@ const CLIENT_TOOLS: [&str; 5] = [
     "local_shell",
     "apply_patch",
 ];
-/// The same for Anthropic's types, which end with a date.
+/// Prefixes of Anthropic's client-run tool types, whose names end with a date.
 const CLIENT_TOOL_PREFIXES: [&str; 4] = ["bash_", "text_editor_", "computer_", "memory_"];
 /// The types of hosted tool that read the requester's own data. Without them, the model would
 /// answer another question.
@@ -138,8 +138,8 @@ pub fn is_optional_field(name: &str) -> bool {
     folded == "service_tier" || lists(HINT_FIELDS, stem_of(&folded))
 }
 
-/// Returns whether the gateway drops a tool of this type, which the model server would run, if it
-/// is only on offer.
+/// Returns whether the gateway may drop a tool of this type. That applies to server-run tools that
+/// do not read the requester's data, if the request only offers them.
 pub fn is_optional_tool(kind: &str) -> bool {
     !is_client_tool(kind) && !DATA_TOOLS.contains(&kind)
 }

@@ -13,7 +13,7 @@ use super::info::Fit;
 /// Maximum number of servers and of conversations that the router remembers.
 const SERVERS_MAX: usize = 4_096;
 const CONVERSATIONS_MAX: usize = 16_384;
-/// The load that other requesters put on a server is believed for this long.
+/// How long a host's report of other requesters' load stays valid.
 const LOAD_VALID_MS: u64 = 10_000;
 /// A conversation leaves a full server if another one is predicted to finish this much earlier, in
 /// percent.
@@ -156,13 +156,13 @@ impl Router {
         conversation: Option<Hash>,
         now: TimeMs,
     ) -> Option<AgentId> {
-        let known = |agent: &AgentId| {
+        let with_stats = |agent: &AgentId| {
             (
                 *agent,
                 self.servers.peek(agent).copied().unwrap_or_default(),
             )
         };
-        let mut servers: Vec<_> = candidates.iter().map(known).collect();
+        let mut servers: Vec<_> = candidates.iter().map(with_stats).collect();
         if !servers
             .iter()
             .all(|(agent, _)| recent.is_last_resort(*agent, now))
@@ -180,12 +180,12 @@ impl Router {
         let (best, earliest) = servers.iter().min_by_key(|(_, server)| rank(server))?;
 
         let previous = conversation.and_then(|conversation| self.conversations.peek(&conversation));
-        let kept = servers.iter().find(|(agent, server)| {
+        let sticky = servers.iter().find(|(agent, server)| {
             let is_competitive =
                 finish(server).saturating_mul(100) < finish(earliest).saturating_mul(STAY_PERCENT);
             Some(agent) == previous && (server.has_free_slot(now) || is_competitive)
         });
-        let chosen = kept.map_or(*best, |(agent, _)| *agent);
+        let chosen = sticky.map_or(*best, |(agent, _)| *agent);
 
         self.update(chosen, |server| server.own = server.own.saturating_add(1));
         if let Some(conversation) = conversation {

@@ -122,8 +122,10 @@ impl Checks {
             }
         }
 
-        // A blocked answer must not reach a checking agent, either.
-        questions.retain(|_| verdict.blocked.is_none());
+        // Do not send a blocked answer to a checking agent.
+        if verdict.blocked.is_some() {
+            questions.clear();
+        }
         (verdict, questions)
     }
 }
@@ -142,7 +144,7 @@ impl Matcher {
 
     /// Returns why `choice` fails the rule, if it does.
     fn failure(&self, choice: &Choice) -> Option<String> {
-        let found = |find: &dyn Fn(&[u8]) -> Option<&'static str>| {
+        let search = |find: &dyn Fn(&[u8]) -> Option<&'static str>| {
             let kind = choice
                 .texts()
                 .find_map(|text| patterns::find_unescaped(text, find))?;
@@ -150,9 +152,9 @@ impl Matcher {
         };
 
         match self {
-            Self::Secrets => found(&patterns::find_secret),
-            Self::Pii => found(&patterns::find_pii),
-            Self::Regex(regex) => found(&|text| regex.is_match(text).then_some("a match")),
+            Self::Secrets => search(&patterns::find_secret),
+            Self::Pii => search(&patterns::find_pii),
+            Self::Regex(regex) => search(&|text| regex.is_match(text).then_some("a match")),
             Self::MaxBytes(limit) if !choice.is_aside => {
                 let bytes = choice
                     .texts()

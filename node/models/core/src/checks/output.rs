@@ -17,9 +17,10 @@ pub struct Output {
     parser: EventParser,
     /// An answer that is not an event stream.
     unparsed: Vec<u8>,
-    /// What a client reads that follows the SSE standard.
+    /// The texts as a client that follows the SSE standard reads them.
     standard: View,
-    /// What a lenient client reads, once that differs. See [`Payload::separate_lines`].
+    /// The texts as a lenient client reads them. `None` while they equal `standard`. See
+    /// [`Payload::separate_lines`].
     lenient: Option<View>,
     unreadable: Option<Unreadable>,
 }
@@ -385,7 +386,7 @@ impl Choice {
         match (value, path) {
             (Value::String(text), None) => self.content.extend(text.bytes()),
             (Value::String(text), Some(path)) => match self.others.get_mut(&path) {
-                Some(known) => known.extend(text.bytes()),
+                Some(assembled) => assembled.extend(text.bytes()),
                 None => drop(self.others.insert(path, text.clone().into())),
             },
             (Value::Array(items), _) => {

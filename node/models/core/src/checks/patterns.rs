@@ -123,7 +123,8 @@ pub(super) fn find_unescaped<T>(text: &[u8], find: impl Fn(&[u8]) -> Option<T>) 
     find(text).or_else(|| levels.take(ESCAPE_LEVELS).find_map(|text| find(&text)))
 }
 
-/// The tests have a sample of each kind, so they notice a pattern that does not compile.
+/// Compiles the built-in patterns. An invalid one is skipped, which the tests catch because they
+/// have a sample of each kind.
 fn compile_all(kinds: &[Kind]) -> Vec<(Kind, Regex)> {
     kinds
         .iter()

@@ -16,11 +16,11 @@ pub(super) const SCHEMA_BYTES_MAX: usize = 32 << 10;
 /// Limits for a schema whose references are expanded.
 pub(super) const SUBSCHEMAS_MAX: usize = 10_000;
 pub(super) const DEPTH_MAX: usize = 48;
-/// Maximum total length of the JSON pointers to a schema's values. The validator stores that of
-/// each subschema and of each error, so one long key above many values takes thousands of times its
-/// length.
+/// Maximum total length of the JSON pointers to a schema's values. The validator stores a pointer
+/// for each subschema and each error, so one long key above many values is copied thousands of
+/// times.
 pub(super) const POINTER_BYTES_MAX: usize = 1 << 20;
-/// The memory for one byte of a pointer, which the validator holds several times, and also
+/// Bytes of memory per byte of a pointer. The validator keeps several copies, some of them
 /// percent-encoded.
 const POINTER_MEMORY_FACTOR: usize = 6;
 /// Maximum number of patterns in all schemas of a list of checks.
@@ -32,12 +32,12 @@ const PATTERN_MEMORY_BYTES: usize = 1 << 20;
 const SUBSCHEMA_MEMORY_BYTES: usize = 1 << 10;
 /// Maximum number of pairs of a subschema and a value that one validation may compare.
 const STEPS_MAX: usize = 500_000;
-/// The same for a validation that finds the cause of a failure. Each pair can then allocate an
-/// error of over 1 KiB.
+/// Like [`STEPS_MAX`], for a validation that reports where the answer fails. Each pair can then
+/// allocate an error of over 1 KiB.
 const EXPLAINED_STEPS_MAX: usize = 20_000;
 const LOCATION: &str = "urn:mesh30k:check";
 const VERDICT_LOCATION: &str = "urn:mesh30k:verdict";
-/// These change what a reference points to, so [`Walk`] would measure the wrong subschema.
+/// Keywords that change how references resolve, so [`Walk`] would measure the wrong subschema.
 const UNSUPPORTED: [&str; 4] = [
     r#""$id":""#,
     r#""$dynamicRef":""#,
@@ -137,8 +137,8 @@ impl Schema {
         })
     }
 
-    /// Returns why `text` does not match. The reason points into the schema, because even a key can
-    /// be a secret.
+    /// Returns why `text` does not match the schema. The reason names a location in the schema and
+    /// never one in the answer, because even a key can be a secret.
     pub(super) fn failure(&self, text: &[u8]) -> Option<String> {
         let Ok(value) = parse_untrusted::<Value>(text) else {
             return Some("the answer is not JSON".to_owned());
@@ -212,7 +212,7 @@ impl<'a> Walk<'a> {
                 .collect::<Result<Vec<_>, _>>()
         };
         Ok(match (keyword, value) {
-            // A value is below at most one of the properties.
+            // Any one value belongs to at most one property, so only the widest counts.
             ("properties", _) => widths()?.into_iter().max().unwrap_or(0),
             ("$defs" | "definitions", _) => widths().map(|_| 0)?,
             ("dependencies" | "dependentSchemas", _) => widths()?.into_iter().sum(),
@@ -227,9 +227,9 @@ impl<'a> Walk<'a> {
                 let pointer = target
                     .strip_prefix('#')
                     .filter(|pointer| !pointer.contains('%'));
-                let found = pointer.and_then(|pointer| self.root.pointer(pointer));
+                let referenced = pointer.and_then(|pointer| self.root.pointer(pointer));
                 let missing = || RuleError::UnresolvedReference(target.clone());
-                self.width(found.ok_or_else(missing)?, depth)?
+                self.width(referenced.ok_or_else(missing)?, depth)?
             }
             ("const" | "enum" | "required", _) => size_of(value) / 16,
             ("default" | "examples", _) | (_, Value::Number(_)) => 0,
@@ -248,8 +248,9 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Returns the total length of the JSON pointers to `value`, whose own has `own_bytes`, and to all
-/// values in it. It leaves out the digits of indices. The parser limits the depth of the recursion.
+/// Returns the total length of the JSON pointers to `value` and to all values nested in it, without
+/// the digits of array indices. `own_bytes` is the length of the pointer to `value`. The parser
+/// limits the depth of the recursion.
 fn pointer_bytes_of(value: &Value, own_bytes: usize) -> usize {
     let prefix_bytes = own_bytes.saturating_add(1);
     let items = value

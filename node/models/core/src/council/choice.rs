@@ -14,14 +14,15 @@ use crate::score::{Change, DECISIVE_QUESTIONS_MIN, Marks};
 
 /// Only this many of the best models are considered. The work grows with the cube of their number.
 const MODELS_MAX: usize = 8;
-/// The accuracy that is worth as much as the whole cost of the best model.
+/// Exchange rate between cost and accuracy: saving the best model's whole cost is worth this much
+/// accuracy.
 const ACCURACY_PER_COST: f64 = 0.03;
 /// The most accuracy that a council may lose against the best model.
 const LOSS_MAX: f64 = 0.03;
 /// The 95th percentile of the normal distribution.
 const Z_ONE_SIDED: f64 = 1.645;
 
-/// What one model did in a check.
+/// One model's results in a check.
 #[derive(Clone, Copy, Debug)]
 pub struct Results<'a> {
     pub marks: &'a Marks,
@@ -59,8 +60,9 @@ impl Results<'_> {
     }
 }
 
-/// Returns the best council for its cost, among each model alone and each cascade of two voters.
-/// All `models` must have had the same questions. Returns `None` if those are too few to decide.
+/// Returns the council with the best trade-off between accuracy and cost, among all single models
+/// and all cascades of two voters. All `models` must have had the same questions. Returns `None` if
+/// there were too few questions to decide.
 pub fn choose(models: &[Results]) -> Option<Choice> {
     let mut ranked: Vec<usize> = (0..models.len()).collect();
     ranked.sort_by(|left, right| models[*left].cost.total_cmp(&models[*right].cost));
@@ -82,7 +84,7 @@ pub fn choose(models: &[Results]) -> Option<Choice> {
 
     let mut chosen: Option<(f64, Choice)> = None;
     for (voters, strongest) in councils {
-        let (marks, cost) = work_out(models, voters, strongest);
+        let (marks, cost) = simulate_council(models, voters, strongest);
         if !is_non_inferior(&marks, best.marks) {
             continue;
         }
@@ -111,7 +113,11 @@ fn is_non_inferior(marks: &Marks, best: &Marks) -> bool {
 }
 
 /// Returns the marks and the cost that a council would have had.
-fn work_out(models: &[Results], voters: Option<[usize; 2]>, strongest: usize) -> (Marks, f64) {
+fn simulate_council(
+    models: &[Results],
+    voters: Option<[usize; 2]>,
+    strongest: usize,
+) -> (Marks, f64) {
     let strongest = &models[strongest];
     let Some([weaker, stronger]) = voters.map(|voters| voters.map(|voter| &models[voter])) else {
         return (strongest.marks.clone(), strongest.cost);
@@ -252,7 +258,7 @@ mod tests {
             let replayed = [Outcome::Agreed, Outcome::Escalated]
                 .map(|outcome| track_record(&results, &panel, Mode::Cascade, outcome));
             let right: usize = replayed.iter().flatten().map(|record| record.right).sum();
-            prop_assert_eq!(work_out(&results, Some([0, 1]), 2).0.right(), right);
+            prop_assert_eq!(simulate_council(&results, Some([0, 1]), 2).0.right(), right);
         }
     }
 }

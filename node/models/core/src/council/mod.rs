@@ -35,12 +35,12 @@ use crate::answer::{FinalAnswer, Group, tally};
 const SAMPLES: usize = 3;
 /// Number of replies that a merge reads: the best model's, and one for each role.
 pub const DRAFTS: usize = 1 + Role::ALL.len();
-/// The strongest model is asked once the voters have taken this many times as long as the first
-/// that answered.
+/// The hedged request to the strongest model starts after this multiple of the fastest voter's
+/// latency.
 const HEDGE_FACTOR: u64 = 4;
-/// The earliest time for that, which allows a voter to load its model.
+/// Minimum delay before the hedged request. It gives a voter time to load its model.
 const HEDGE_MIN_MS: u64 = 30_000;
-/// The time for that if no voter has answered.
+/// Delay before the hedged request if no voter has replied.
 const HEDGE_SILENT_MS: u64 = 300_000;
 
 /// The models of a council, by their indexes in the caller's list.
@@ -64,7 +64,7 @@ impl Panel {
 pub enum Mode {
     /// One call. The other models are asked only if it fails.
     Single,
-    /// Spares the strongest model where the voters agree.
+    /// The weaker models vote, and the strongest is called only if they disagree or are slow.
     Cascade,
     /// Seeks a second opinion on the strongest model's answer.
     Thorough,
@@ -178,7 +178,8 @@ pub struct Council {
 }
 
 impl Council {
-    /// Returns a council that has made no call yet. One model alone is no cascade.
+    /// Returns a council that has made no call yet. A cascade with only one model becomes
+    /// [`Mode::Single`].
     pub fn new(panel: Panel, mode: Mode) -> Self {
         let mode = match mode {
             Mode::Cascade if panel.best_first().count() < 2 => Mode::Single,
@@ -238,7 +239,8 @@ impl Council {
         }
     }
 
-    /// Returns the answers, each with the calls that gave it. Drafts and merges are no votes.
+    /// Returns the distinct answers, each with the calls that gave it. Drafts and merges do not
+    /// count as votes.
     pub fn votes(&self) -> Vec<Group<usize>> {
         let calls = self.calls.iter().enumerate();
         tally(
@@ -260,7 +262,7 @@ impl Council {
     fn next_of_single(&self) -> Action {
         match self.calls.iter().position(Call::has_text) {
             Some(0) => return finish(Outcome::Single, 0),
-            // Nothing says that a stand-in is good enough to answer alone.
+            // A fallback model answered. It may be too weak to be trusted alone.
             Some(stand_in) => return finish(Outcome::Unconfirmed, stand_in),
             None => {}
         }
@@ -287,8 +289,8 @@ impl Council {
             return finish(Outcome::Escalated, seats);
         }
 
-        // The voters can decide until the strongest model has replied. The strongest of those who
-        // agree speaks.
+        // Until the strongest model has replied, a quorum of voters decides. The reply of the
+        // strongest agreeing voter is used.
         if let Some(leaders) = self.votes().first()
             && leaders.voters.len() >= quorum
             && let Some(winner) = leaders.voters.last()
@@ -361,7 +363,8 @@ impl Council {
         }
     }
 
-    /// Texts cannot be compared. So the model of the call `best` merges its own with three drafts.
+    /// Returns the next action for a long answer, which cannot be voted on. Three drafts are
+    /// requested, and the model of the call `best` merges them with its own reply.
     fn next_of_merge(&self, best: usize) -> Action {
         let merger = self.calls[best].model;
         let drafted = self.calls.len() - best - 1;

@@ -1,4 +1,4 @@
-//! Rate limit on the tokens that this node pays a host on demand, without having counted them.
+//! Rate limit on payments for tokens that a host claims but this node has not counted.
 //!
 //! A host charges for an answer when it sends it. If this node restarts or the response is lost,
 //! only the host knows of the charge, and it starts no new answer until that is paid. This can
@@ -9,7 +9,7 @@ use std::mem::take;
 
 use mesh30k_ledger::types::{NodeId, TimeMs};
 
-/// What one host can claim per interval, over all its payments.
+/// Number of uncounted tokens that one host can claim per interval.
 const ALLOWANCE_TOKENS: u64 = 1_024;
 const INTERVAL_MS: u64 = 600_000;
 /// A payment uses at least this much of the allowance, which limits the fees that a host can cause.
@@ -27,7 +27,7 @@ pub(super) struct Allowance {
 }
 
 impl Allowances {
-    /// Reserves all that is left for one payment, so that concurrent payments to one host cannot
+    /// Reserves the host's whole remaining allowance, so that concurrent payments to it cannot
     /// exceed the limit.
     pub(super) fn reserve(&mut self, host: NodeId, now: TimeMs) -> Allowance {
         self.0

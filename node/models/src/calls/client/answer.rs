@@ -6,7 +6,7 @@ use mesh30k_tasks::call_log::CallEntry;
 use mesh30k_types::failure::Failure;
 use tokio::sync::mpsc::Receiver;
 
-/// What a call's task tells its [`Answer`].
+/// A message from a call's task to its [`Answer`].
 #[derive(Debug)]
 pub(super) enum Update {
     Part {
@@ -24,7 +24,8 @@ pub(super) enum Update {
 pub struct Answer {
     head: Head,
     bill: ModelBill,
-    first: Option<Vec<u8>>,
+    /// Bytes that have been received, but not yet returned by [`Self::next`].
+    unread: Option<Vec<u8>>,
     end: Option<Result<Vec<String>, Failure>>,
     updates: Receiver<Update>,
     entry: CallEntry,
@@ -40,7 +41,7 @@ impl Answer {
             Some(Update::Part { head, bytes, bill }) => Ok(Self {
                 head,
                 bill,
-                first: Some(bytes),
+                unread: Some(bytes),
                 end: None,
                 updates,
                 entry,
@@ -62,14 +63,14 @@ impl Answer {
     /// Fails if the answer breaks off, is blocked, or exceeds the budget.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, Failure> {
         loop {
-            match (self.first.take(), &self.end) {
+            match (self.unread.take(), &self.end) {
                 (Some(bytes), _) if !bytes.is_empty() => return Ok(Some(bytes)),
                 (_, Some(end)) => return end.clone().map(|_| None),
                 _ => {}
             }
             match self.updates.recv().await {
                 Some(Update::Part { bytes, bill, .. }) => {
-                    self.first = Some(bytes);
+                    self.unread = Some(bytes);
                     self.bill = bill;
                 }
                 Some(Update::End(end)) => self.end = Some(end),

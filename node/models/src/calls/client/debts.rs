@@ -36,10 +36,10 @@ use super::escrows::Escrows;
 use super::link::{Link, LinkError};
 use crate::calls::wire::{GetReceipt, ModelRequest, Paid, Refusable, Terms};
 
-/// A payment starts at this many unpaid tokens, so that it is final before the host's credit runs
-/// out.
+/// Number of unpaid tokens that triggers a payment. It is half the credit, so that the payment is
+/// final before the credit runs out.
 pub(super) const PAYMENT_TOKENS: u64 = CREDIT_TOKENS as u64 / 2;
-/// Fewer tokens are paid after this long. The host's grace period is longer.
+/// Maximum delay before a smaller debt is paid. The host's grace period is longer.
 const PAYMENT_DELAY: Duration = Duration::from_secs(2);
 /// Minimum pause between two payments to one agent, which limits the fees.
 const PAYMENT_PAUSE: Duration = Duration::from_millis(100);
@@ -53,25 +53,25 @@ const RETRY: Backoff = Backoff::from_millis(500, 30_000);
 struct Debt {
     /// Tokens read since the last payment began, by the purpose of their calls. No entry is 0.
     unbilled: BTreeMap<Purpose, u64>,
-    /// The tokens that have left `unbilled`, until the ledger has their payment.
+    /// Tokens moved out of `unbilled` whose payment is not yet on the ledger.
     paying: BTreeMap<Purpose, u64>,
     /// True if the host has been waiting for a payment, although this node may have paid for all
     /// that it has read.
     is_demanded: bool,
-    /// Ends the wait for the next payment.
+    /// Wakes the payment task before [`PAYMENT_DELAY`] is over.
     due: Arc<Notify>,
     failure: Option<Failure>,
 }
 
-/// The settlement of some tokens, over all its tries.
+/// The state of one payment, kept across its retries.
 struct Settlement {
     server: Server,
     purpose: Purpose,
     tokens_max: u64,
     /// The tokens of the last receipt that this node has tried to pay.
     billed_tokens: u64,
-    /// The release, until the host has confirmed it. Asking for another receipt before then would
-    /// pay twice.
+    /// The release transaction, until the host has confirmed it. Asking for another receipt before
+    /// then would pay twice.
     release: Option<TxId>,
     /// True if the last try went to the ledger, which costs fees.
     has_used_ledger: bool,
@@ -93,7 +93,7 @@ impl Debts {
         link: Arc<Link>,
         dir: &Path,
     ) -> Result<Arc<Self>, FileError> {
-        let (escrows, left) =
+        let (escrows, leftover) =
             Escrows::open(dir).map_err(|error| FileError::unwritten(dir, error))?;
         let debts = Arc::new(Self {
             services,
@@ -103,7 +103,7 @@ impl Debts {
             allowances: Mutex::default(),
         });
 
-        for escrow in left {
+        for escrow in leftover {
             let shutdown = debts.services.shutdown.clone();
             let debts = Arc::clone(&debts);
             let cancel = async move {
@@ -112,7 +112,10 @@ impl Debts {
                     escrow,
                     signed_at: now(),
                 });
-                debts.drive(payment, stage, None).await.is_ok()
+                if let Err(error) = debts.drive(payment, stage, None).await {
+                    // A cancelled payment may end with the failure that it was given above.
+                    tracing::debug!(%escrow, %error, "finished cancelling a leftover escrow");
+                }
             };
             spawn(
                 "model-refund",
@@ -134,7 +137,7 @@ impl Debts {
     /// is not urgent.
     pub(super) fn pay_now(&self, server: Server) {
         if !server.terms.rate.is_zero() {
-            self.with(server, |debt| debt.due.notify_one());
+            self.with_debt(server, |debt| debt.due.notify_one());
         }
     }
 
@@ -144,9 +147,9 @@ impl Debts {
         self.pay_now(server);
     }
 
-    /// Returns why the current payment to a server has failed so far.
+    /// Returns the latest error of the pending payment to `server`.
     pub(super) fn failure(&self, server: Server) -> Option<Failure> {
-        self.with(server, |debt| debt.failure.clone())?
+        self.with_debt(server, |debt| debt.failure.clone())?
     }
 
     /// Returns the price of all unpaid tokens.
@@ -185,7 +188,7 @@ impl Debts {
     async fn run(self: Arc<Self>, server: Server, due: Arc<Notify>) {
         loop {
             let _ = timeout(PAYMENT_DELAY, due.notified()).await;
-            let taken = self.with(server, |debt| {
+            let taken = self.with_debt(server, |debt| {
                 debt.paying = take(&mut debt.unbilled);
                 (debt.paying.clone(), take(&mut debt.is_demanded))
             });
@@ -203,11 +206,11 @@ impl Debts {
                     .settle(server.host, &reserved, billed_tokens);
             }
 
-            // An escrow has one purpose. The payments take turns, because the host has one receipt
-            // open at a time.
+            // An escrow has only one purpose, so each purpose needs its own payment. They run one
+            // after another, because the host has only one open receipt at a time.
             for (purpose, tokens) in unbilled {
                 self.pay_with_retries(server, purpose, tokens, &due).await;
-                self.with(server, |debt| debt.paying.remove(&purpose));
+                self.with_debt(server, |debt| debt.paying.remove(&purpose));
             }
 
             sleep(PAYMENT_PAUSE).await;
@@ -255,7 +258,7 @@ impl Debts {
                 self.services.metrics.count_drops("model_payments", 1);
                 break;
             }
-            self.with(server, |debt| debt.failure = Some(error));
+            self.with_debt(server, |debt| debt.failure = Some(error));
 
             // The host must not be able to shorten the pause after a try that has cost fees.
             sleep(RETRY.delay(if take(&mut payment.has_used_ledger) {
@@ -267,7 +270,7 @@ impl Debts {
             let _ = timeout(RETRY.delay(retries), due.notified()).await;
         }
 
-        self.with(server, |debt| debt.failure = None);
+        self.with_debt(server, |debt| debt.failure = None);
         payment.billed_tokens
     }
 
@@ -304,7 +307,7 @@ impl Debts {
         };
 
         payment.release = Some(release);
-        self.with(server, |debt| debt.paying.remove(&payment.purpose));
+        self.with_debt(server, |debt| debt.paying.remove(&payment.purpose));
         self.ask(host, Paid { terms, release }).await?;
         Ok(())
     }
@@ -347,7 +350,7 @@ impl Debts {
                 Action::Wait { delay_ms, cause } => {
                     tracing::debug!(%cause, delay_ms, "a payment backs off");
                     if let Some(server) = server {
-                        self.with(server, |debt| debt.failure = Some(cause));
+                        self.with_debt(server, |debt| debt.failure = Some(cause));
                     }
                     sleep(Duration::from_millis(delay_ms)).await;
                 }
@@ -365,7 +368,8 @@ impl Debts {
         }
     }
 
-    /// Names a release before it is sent, so that the host credits it even if this node crashes.
+    /// Tells the host a release's id before the release is submitted, so that the host credits it
+    /// even if this node crashes.
     fn announce(&self, Server { host, terms, .. }: Server, release: TxId) {
         let link = Arc::clone(&self.link);
         spawn("model-paid", async move {
@@ -373,9 +377,9 @@ impl Debts {
         });
     }
 
-    /// Sends a request about a payment. A refusal says nothing about the call that waits for the
-    /// payment, so the host's code is dropped. Otherwise, the host could prevent both the failover
-    /// and its own penalty.
+    /// Sends a payment request to the host. Every error becomes `Unavailable`, because the error is
+    /// passed on to the waiting call. If the host could choose the code, it could prevent the
+    /// failover and avoid its own penalty.
     async fn ask<T>(
         &self,
         host: NodeId,
@@ -443,7 +447,7 @@ impl Debts {
         })
     }
 
-    fn with<T>(&self, server: Server, act: impl FnOnce(&mut Debt) -> T) -> Option<T> {
+    fn with_debt<T>(&self, server: Server, act: impl FnOnce(&mut Debt) -> T) -> Option<T> {
         self.owed
             .lock()
             .get_mut(&(server.host, server.terms))

@@ -16,10 +16,10 @@ use super::directory::LISTED_MAX;
 use super::link::{Link, LinkError};
 use crate::calls::wire::{DESCRIBED_MAX, DescribeAgents};
 
-/// Maximum number of concurrent searches. Each takes one of the places that model calls leave free
-/// on a host's lane.
+/// Maximum number of concurrent searches. Each uses one of the request slots that model calls leave
+/// free on a host's lane.
 const SEARCHES_MAX: usize = 4;
-/// A search sends no more requests after this time, which includes the wait for its turn.
+/// A search sends no more requests after this time, which includes waiting for a permit.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Descriptions {
@@ -35,12 +35,12 @@ impl Descriptions {
         }
     }
 
-    /// Fills in `rows`, and returns how many of them got no answer. If there are too many hosts,
-    /// the first rows decide.
+    /// Fills in the descriptions of `rows`, and returns how many rows got no answer. Only the first
+    /// [`LISTED_MAX`] hosts are asked.
     pub(super) async fn fill(&self, rows: &mut [DescribedRow]) -> usize {
         let total = rows.len();
         let deadline = Instant::now() + SEARCH_TIMEOUT;
-        let Ok(Ok(_turn)) = timeout_at(deadline, self.searches.acquire()).await else {
+        let Ok(Ok(_permit)) = timeout_at(deadline, self.searches.acquire()).await else {
             return total;
         };
 

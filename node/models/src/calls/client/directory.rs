@@ -26,16 +26,16 @@ use parking_lot::Mutex;
 use super::link::Link;
 use crate::calls::wire::{DescribeModels, Terms};
 
-/// A cached list of servers is refreshed in the background after the first time, and is not used
-/// after the second.
+/// Age at which a cached list of servers is refreshed in the background.
 const REFRESH_MS: u64 = 1_000;
+/// Age at which a cached list of servers is dropped.
 const EXPIRY_MS: u64 = 10_000;
 /// The list of all models is reused for this long.
 const LIST_MS: u64 = 2_000;
 /// Maximum number of hosts that are asked for their models, and of models per host.
 pub(super) const LISTED_MAX: usize = 128;
-/// A call waits this long, besides the round trip, to learn which of several servers suits it. A
-/// slower host counts as not loaded.
+/// Time beyond one round trip that a call waits for the hosts to describe their models. A slower
+/// host's model counts as not loaded.
 const ROUTING_TIME: Duration = Duration::from_millis(100);
 
 /// An agent that serves a model, and the price that this node pays it.
@@ -66,16 +66,16 @@ pub(super) struct Directory {
     /// Only names that have servers are cached, so the registry bounds the size.
     remote: Mutex<BTreeMap<ModelAddress, Cached>>,
     listed: tokio::sync::Mutex<Option<(TimeMs, Vec<ModelRow>)>>,
-    /// Lists that bypass the cache take turns, so that they cannot fill the hosts' lanes.
-    fresh_turn: tokio::sync::Mutex<()>,
+    /// Serialises the lookups that bypass the cache, so that they cannot fill the hosts' lanes.
+    fresh_list_lock: tokio::sync::Mutex<()>,
     outages: Mutex<Outages>,
 }
 
 impl Directory {
     pub(super) fn new(context: Arc<Context>, link: Arc<Link>) -> Self {
         let services = &context.services;
-        // The agents from before the node's start are about to attach again. Only their checkpoints
-        // outlive a detach.
+        // After a restart, the node's previous agents will soon attach again, so calls should wait
+        // for them. Their checkpoints are the only remaining record of their names.
         let mut outages = Outages::default();
         for name in services
             .attached
@@ -99,7 +99,7 @@ impl Directory {
             link,
             remote: Mutex::default(),
             listed: tokio::sync::Mutex::default(),
-            fresh_turn: tokio::sync::Mutex::default(),
+            fresh_list_lock: tokio::sync::Mutex::default(),
             outages,
         }
     }
@@ -158,7 +158,8 @@ impl Directory {
             .kill_switch
             .check_module(Skill::Infer.module())?;
 
-        // On a public network, a short name never sends to another owner what this node can answer.
+        // On a public network, a name without an owner never goes to another owner if this node
+        // serves the model itself.
         let is_short = address.owners == Owners::Default;
         let is_own_name = is_short && self.context.is_own_name(address.name);
 
@@ -167,9 +168,10 @@ impl Directory {
         }
 
         // The cache may be older than this node's allowlist.
-        let remote = match self.cached(address).filter(|_| is_cached && !is_own_name) {
-            Some(servers) => Ok(servers),
-            None => self.refresh(address).await,
+        let cached = self.cached(address);
+        let remote = match cached {
+            Some(servers) if is_cached && !is_own_name => Ok(servers),
+            _ => self.refresh(address).await,
         };
         match (own, remote) {
             (None, Err(error)) => Err(error),
@@ -243,7 +245,7 @@ impl Directory {
         Ok(ratings)
     }
 
-    /// Returns the live reading of a server's host in mg/kWh, if it has a feed.
+    /// Returns the live carbon intensity of a server's host in mg/kWh, if the host has a feed.
     fn reading(&self, address: ModelAddress, server: &Server) -> Option<u64> {
         let services = &self.context.services;
         if server.host == services.me() {
@@ -317,7 +319,7 @@ impl Directory {
 
     /// Like [`Self::list`], but always asks the hosts. Calls keep using the cache meanwhile.
     pub(super) async fn fresh_list(&self) -> Vec<ModelRow> {
-        let _turn = self.fresh_turn.lock().await;
+        let _guard = self.fresh_list_lock.lock().await;
         let rows = self.ask_hosts().await;
         *self.listed.lock().await = Some((monotonic(), rows.clone()));
         rows
@@ -368,8 +370,12 @@ impl Directory {
     }
 
     async fn describe(&self, host: NodeId) -> Vec<Description> {
-        let Ok(served) = self.link.send(host, DescribeModels).await else {
-            return Vec::new();
+        let served = match self.link.send(host, DescribeModels).await {
+            Ok(served) => served,
+            Err(error) => {
+                tracing::debug!(%host, ?error, "a host did not describe its models");
+                return Vec::new();
+            }
         };
         let services = &self.context.services;
         let roster = self.context.services.ledger.reader().roster();
@@ -436,15 +442,17 @@ impl Directory {
         {
             let directory = Arc::clone(self);
             spawn("model-directory", async move {
-                directory.refresh(address).await.is_ok()
+                if let Err(error) = directory.refresh(address).await {
+                    tracing::debug!(model = %address.name, %error, "cannot refresh a model's servers");
+                }
             });
         }
         Some(cached.servers.clone())
     }
 
     async fn refresh(&self, address: ModelAddress) -> Result<Vec<Server>, Failure> {
-        let found = Box::pin(self.find(address)).await;
-        match &found {
+        let lookup = Box::pin(self.find(address)).await;
+        match &lookup {
             Ok(servers) => {
                 let models = Box::pin(self.models_of(address, servers)).await;
                 let cached = Cached {
@@ -457,7 +465,7 @@ impl Directory {
             }
             Err(_) => self.remote.lock().remove(&address),
         };
-        found
+        lookup
     }
 
     /// Asks the hosts of `servers` about their models, unless there is nothing to choose from.
@@ -561,8 +569,8 @@ impl Directory {
     }
 }
 
-/// Returns this node and as many of `hosts` as fit in [`LISTED_MAX`]. They are drawn for this node,
-/// so that hosts cannot fill the list by claiming to be the fastest.
+/// Returns this node and as many of `hosts` as fit in [`LISTED_MAX`]. The sample is pseudo-random
+/// per node, so that hosts cannot fill the list by claiming to be the fastest.
 fn hosts_to_ask(me: NodeId, mut hosts: Vec<NodeId>) -> BTreeSet<NodeId> {
     hosts.retain(|host| *host != me);
     hosts.sort_by_key(|host| draw(me, host.0));

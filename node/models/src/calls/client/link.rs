@@ -36,7 +36,7 @@ pub(super) enum LinkError {
 pub(super) struct Link {
     services: Arc<Services>,
     own: Arc<ModelHost>,
-    places: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
+    call_slots: Mutex<BTreeMap<NodeId, Arc<Semaphore>>>,
 }
 
 impl Link {
@@ -44,22 +44,23 @@ impl Link {
         Self {
             services,
             own,
-            places: Mutex::default(),
+            call_slots: Mutex::default(),
         }
     }
 
     /// Returns the semaphore that limits the open calls to `host`.
-    pub(super) fn places(&self, host: NodeId) -> Arc<Semaphore> {
-        let mut places = self.places.lock();
-        places.retain(|_, places| Arc::strong_count(places) > 1);
+    pub(super) fn call_slots(&self, host: NodeId) -> Arc<Semaphore> {
+        let mut call_slots = self.call_slots.lock();
+        call_slots.retain(|_, call_slots| Arc::strong_count(call_slots) > 1);
         Arc::clone(
-            places
+            call_slots
                 .entry(host)
                 .or_insert_with(|| Arc::new(Semaphore::new(CALLS_PER_HOST_MAX))),
         )
     }
 
-    /// Limits a failure that `host` reports about a call to `agent` to what this node can believe.
+    /// Sanitises a failure that `host` reports about a call to `agent`. For example, a peer's claim
+    /// that the agent is frozen counts only if this node also sees it as frozen.
     pub(super) fn believe(
         &self,
         host: NodeId,

@@ -87,8 +87,8 @@ pub struct ModelCall {
     pub settings: CallSettings,
     pub fallback: Fallback,
     pub group: CallGroup,
-    /// Gets the bill from the choice of a server on. It is dropped when the bill is final, which
-    /// for a cancelled call is after its [`Answer`] has gone.
+    /// Receives the bill and its updates once a server is chosen. The sender is dropped when the
+    /// bill is final. For a cancelled call, that is after its [`Answer`] has been dropped.
     pub bill: Option<watch::Sender<Option<ModelBill>>>,
 }
 
@@ -97,7 +97,8 @@ pub struct ModelCall {
 pub enum Fallback {
     /// The caller has named one model. The call waits out a restart and a network gap.
     Off,
-    /// Other models remain. Before its first token, the call waits out neither.
+    /// Other models remain, so before its first token the call waits for neither a restart nor a
+    /// network gap.
     Remaining,
     /// This is the last model. The call waits out a network gap, but not a restart.
     Exhausted,
@@ -117,7 +118,7 @@ struct Shared {
     debts: Arc<Debts>,
     router: Mutex<Router>,
     log: CallLog,
-    /// It starts from the wall clock, so that ids are not reused after a restart.
+    /// The next call id. It starts from the wall clock, so that ids are not reused after a restart.
     next_id: AtomicU64,
     /// Number of answers that are being read.
     reading: AtomicU32,
@@ -204,15 +205,16 @@ impl Models {
             .map(|member| member.name)
     }
 
-    /// Returns the reachable agents that serve a model to this node, by model. The list has no
-    /// candidates, and may be 2 s old.
+    /// Returns the reachable agents that serve a model to this node, sorted by model. The list
+    /// omits candidate files that are still being checked, and may be 2 s old.
     pub async fn list(&self) -> Vec<ModelRow> {
         let mut rows = self.0.directory.list().await;
         rows.retain(|row| row.model.state != ModelState::Failing && !is_candidate(&row.model.id));
         rows
     }
 
-    /// Like [`Self::list`], for a request. A freeze empties the list, and is then the error.
+    /// Like [`Self::list`], but returns the kill switch's error if the list is empty and all of
+    /// this node's agents are frozen.
     pub(crate) async fn list_unless_frozen(&self) -> Result<Vec<ModelRow>, Failure> {
         let rows = self.list().await;
         let context = &self.0.context;

@@ -22,8 +22,8 @@ const PAYMENT_FEES_UFTNS: u64 = 100;
 /// A reservation grows by this many tokens at a time, if the budget allows.
 const STEP_TOKENS: u32 = 1_024;
 
-/// The money that one call holds: of its group's budget, of the node's balance, and of its spending
-/// token's limit.
+/// The money reserved for one call. It counts against the group's budget, the node's balance and
+/// the spending token's limit.
 pub(super) struct Reservation {
     shared: Arc<Shared>,
     server: Server,
@@ -54,7 +54,8 @@ impl Reservation {
         }
     }
 
-    /// Makes sure that the next piece of an answer is covered after `used`.
+    /// Grows the reservation, if necessary, so that it covers one more piece of the answer after
+    /// `used`.
     pub(super) async fn extend(&mut self, used: Usage) -> Result<(), Failure> {
         let ahead = |tokens| Usage {
             completion_tokens: used.completion_tokens.saturating_add(tokens),

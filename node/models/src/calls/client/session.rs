@@ -50,11 +50,11 @@ const PAYMENT_WAIT_MS: u64 = 20_000;
 const STALL_MAX_MS: u64 = 3_600_000;
 /// A server counts as failed if the caller gives up after waiting this long for the first token.
 const PATIENCE_MS: u64 = 30_000;
-/// The interval between two reads of one answer, per answer that is being read. It limits the node
-/// to 2,500 reads per second, and makes the batches larger instead.
+/// The interval between two reads of an answer is this times the number of open answers. That
+/// limits the node to 2,500 reads per second, so under load the batches grow instead.
 const READ_INTERVAL: Duration = Duration::from_micros(400);
-/// At this interval, a call without a token checks whether its model waits for memory, while
-/// another server has room.
+/// Until its first token, a call checks at this interval whether its server is waiting for memory
+/// while another server has room.
 const CROWDED_CHECK: Duration = Duration::from_secs(10);
 /// Maximum number of the owner's flags that are passed on.
 const FLAGS_MAX: usize = 16;
@@ -68,7 +68,7 @@ pub(super) struct Session {
     pub(super) logged: LoggedCall,
 }
 
-/// The call on one server.
+/// One attempt to get the answer from one server.
 struct Attempt<'a> {
     session: &'a Session,
     address: ModelAddress,
@@ -90,14 +90,14 @@ struct Attempt<'a> {
     is_ended: bool,
     /// When the host last sent a part of the answer.
     progress: TimeMs,
-    /// Since when the host waits for a payment.
+    /// When the host began to wait for a payment.
     unpaid_since: Option<TimeMs>,
 }
 
-/// The end of a call that the mesh has not failed.
+/// How a call ended, if it did not fail in the mesh.
 enum Ending {
-    /// The caller has the whole answer, which may be the model server's error. The texts are the
-    /// owner's flags.
+    /// The caller has the whole answer, which may be the model server's error. The strings are the
+    /// flags raised by the owner's output checks.
     Answered(Head, Vec<String>),
     Cancelled,
 }
@@ -220,9 +220,11 @@ impl Session {
             "a model call has no server left to try"
         );
 
-        // A server that failed for another reason may have the endpoint, so its error says whether
-        // to retry.
-        let unsupported = unsupported.filter(|_| last_error.is_none());
+        // Prefer any other error to "unsupported". A server that failed for another reason may
+        // have the endpoint, so its error tells the caller whether to retry.
+        if last_error.is_some() {
+            unsupported = None;
+        }
         let Some((server, head, bytes)) = last_status.or(unsupported) else {
             return Err(last_error.unwrap_or_else(|| {
                 Failure::unavailable(format!("{} has no server", address.name))
@@ -525,25 +527,24 @@ impl Attempt<'_> {
             _ => error,
         })?;
 
-        let place = self
+        let call_slot = self
             .session
-            .unless_cancelled(shared.link.places(self.server.host).acquire_owned())
+            .unless_cancelled(shared.link.call_slots(self.server.host).acquire_owned())
             .await?;
         shared.reading.fetch_add(1, Ordering::Relaxed);
         let outcome = self.follow().await;
         shared.reading.fetch_sub(1, Ordering::Relaxed);
 
-        // The call is closed in the background, and keeps its place on the link until then.
+        // Close the call in the background. It keeps its slot on the link until then.
         let link = Arc::clone(&shared.link);
         let host = self.server.host;
         let id = self.id;
         let closing = spawn("model-close", async move {
-            let _place = place;
+            let _call_slot = call_slot;
             link.send(host, Close { id }).await
         });
 
-        // An answer that this node has cut off also costs its prompt, and the tokens that were on
-        // their way.
+        // If this node cut the answer off, it still owes for the prompt and the tokens in flight.
         if !self.is_ended
             && (self.meter.is_some() || matches!(outcome, Err(AttemptError::Cancelled)))
         {
@@ -554,7 +555,7 @@ impl Attempt<'_> {
             };
             match closing.await {
                 Ok(Ok((usage, consumption))) => {
-                    // The first batch may have been on its way.
+                    // The first batch, which reports the consumption, may not have arrived.
                     if self.usage.tokens() == 0 {
                         self.consumption = consumption;
                     }
@@ -600,8 +601,8 @@ impl Attempt<'_> {
                 .unless_cancelled(Box::pin(self.read(index)))
                 .await??;
             if asked.elapsed() >= READ_TIME {
-                // No payment could reach the host during the gap, and its backoff may outlast the
-                // host's patience.
+                // A slow read means a network gap, during which no payment could reach the host.
+                // Retry the payment now, because its backoff may outlast the host's timeout.
                 self.unpaid_since = None;
                 session.shared.debts.pay_now(self.server);
             }
@@ -643,7 +644,7 @@ impl Attempt<'_> {
             if first_head.is_none() && checked.elapsed() >= CROWDED_CHECK {
                 checked = Instant::now();
                 if session
-                    .unless_cancelled(Box::pin(self.should_move()))
+                    .unless_cancelled(Box::pin(self.should_switch_server()))
                     .await?
                 {
                     return Err(
@@ -681,7 +682,7 @@ impl Attempt<'_> {
 
     /// Returns whether this server waits for memory, and the call could use another one that does
     /// not.
-    async fn should_move(&self) -> bool {
+    async fn should_switch_server(&self) -> bool {
         let Session { shared, call, .. } = self.session;
         let Ok(servers) = shared.directory.servers(self.address, true).await else {
             return false;
@@ -756,8 +757,8 @@ impl Attempt<'_> {
             .await
             .map_err(|_| AttemptError::Cancelled)?;
 
-        // A program that answers in plain text may not know the limit, which does no harm if it is
-        // free.
+        // A free program that answers in plain text may not know about `max_tokens`, so the limit
+        // is not enforced for it.
         let is_limited = head.format != Format::Text || !self.server.terms.rate.is_zero();
         match call.max_tokens.filter(|_| is_limited && !self.is_ended) {
             Some(most) if self.usage.completion_tokens > most.saturating_add(PIECE_TOKENS_MAX) => {
@@ -907,8 +908,8 @@ impl Attempt<'_> {
     }
 }
 
-/// Returns the duration by which a server's speed is judged. On a public network, a host could
-/// claim any speed.
+/// Returns the duration by which a server's speed is judged. On a public network a host could claim
+/// any speed, so this node's own measurement is used.
 fn believed_us(completed: &Completed, observed: Duration, kind: NetworkKind) -> u64 {
     let observed_us = u64::try_from(observed.as_micros()).unwrap_or(u64::MAX);
     if kind.trusts_reports() {

@@ -88,7 +88,8 @@ impl Follower {
         operator
     }
 
-    /// An operator that is away keeps its last scores in effect.
+    /// Long-polls `operator` for new scores. While the operator is disconnected, its last scores
+    /// stay in effect.
     async fn fetch(&self, operator: NodeId) -> Result<(), Failure> {
         let peer = self.services.ledger.reader().roster().peer_of(operator);
         if !peer.is_some_and(|peer| self.services.control.is_connected(&peer)) {

@@ -114,8 +114,8 @@ impl ConversationStore {
             .await
     }
 
-    /// Returns the JSON of each [`TranscriptEntry`], oldest first. Parsed, it could take a hundred
-    /// times its size.
+    /// Returns the raw JSON of each [`TranscriptEntry`], oldest first. Parsed JSON could take a
+    /// hundred times as much memory.
     ///
     /// # Errors
     /// Fails if the caller has no such conversation, or the store cannot be read.
@@ -130,7 +130,8 @@ impl ConversationStore {
         blocking(move || slot.read(name)).await
     }
 
-    /// Deletes a conversation and its transcript, after its current turn. It may be damaged.
+    /// Waits for the current turn, and then deletes a conversation and its transcript. It also
+    /// deletes a damaged conversation.
     ///
     /// # Errors
     /// Fails if the caller has no such conversation, or the store cannot be written.
@@ -166,14 +167,14 @@ impl ConversationStore {
         });
         let slot = slot.await?;
 
-        let place = slot.waiting.try_acquire().map_err(|_| {
+        let queue_permit = slot.waiting.try_acquire().map_err(|_| {
             ConversationError::Busy(format!(
                 "conversation {name} runs one turn at a time, and the limit of {WAITING_MAX} \
                  waiting requests is reached; retry when the current turn has ended"
             ))
         })?;
         let turn = Arc::clone(&slot.turn).lock_owned().await;
-        drop(place);
+        drop(queue_permit);
         Ok(Locked {
             slot,
             _turn: Arc::new(turn),
@@ -270,8 +271,8 @@ impl Locked {
         self.write(vec![change], false).await
     }
 
-    /// The state changes only after the entries are on disk. Both steps happen even if the future
-    /// is dropped.
+    /// Appends `changes` to the transcript, and then applies them to the state. Both steps happen
+    /// even if the future is dropped.
     async fn write(&self, changes: Vec<Change>, is_limited: bool) -> Result<(), ConversationError> {
         let locked = self.clone();
         let name = self.state().name;
@@ -283,8 +284,8 @@ impl Locked {
             let mut transcript = slot.transcript.lock();
             let transcript = transcript.as_mut().ok_or_else(|| not_found(name))?;
 
-            // A resumed turn adds no entry now, but its outcome does. It may exceed the limit,
-            // though not without bound.
+            // A resumed turn adds no entry now, but will record its outcome later. It gets twice
+            // the limit, because it may already have been paid for.
             let bytes_max = if entries.is_empty() {
                 2 * TRANSCRIPT_BYTES_MAX
             } else {
@@ -317,7 +318,8 @@ impl Locked {
     }
 }
 
-/// A login or a job of the owner would otherwise find the owner's conversations under their names.
+/// Rejects dashboard logins and jobs, which would otherwise see the owner's conversations under the
+/// same names.
 fn check_caller(caller: Caller) -> Result<(), ConversationError> {
     if caller.may_use_conversations_and_checks() {
         return Ok(());
@@ -327,7 +329,8 @@ fn check_caller(caller: Caller) -> Result<(), ConversationError> {
     ))
 }
 
-/// A spending token gets the same error for another client's conversation as for an unknown name.
+/// Looks up a conversation by name, or for the owner also by id. A spending token gets the same
+/// error for another client's conversation as for an unknown name.
 fn find(slots: &Slots, caller: Caller, name: AgentName) -> Result<Arc<Slot>, ConversationError> {
     check_caller(caller)?;
 

@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{AccountId, NodeId, plain_line};
 use mesh30k_types::failure::Failure;
 use tokio::net::UnixStream;
 
-use super::loan::{Ask, MESSAGE_TIMEOUT, Offer, Reply, Standing, receive, send};
+use super::loan::{LoanRequest, LoanStatus, MESSAGE_TIMEOUT, Offer, Reply, receive, send};
 use super::placement::{Part, Shape};
 use crate::calls::tunnel::{Channel, Route, Sockets};
 use crate::serving::Shared;
@@ -81,14 +81,11 @@ impl Lenders {
             };
             let mut tunnel = open(&sockets, route)?;
             // A member that does not answer cannot serve the model either.
-            let is_asked = send(&mut tunnel, &Ask::Offer).await.is_ok();
-            let member = members
-                .iter()
-                .find(|member| member.node == row.host)
-                .filter(|_| is_asked);
+            let is_asked = send(&mut tunnel, &LoanRequest::Offer).await.is_ok();
+            let member = members.iter().find(|member| member.node == row.host);
             Ok::<_, Failure>(
                 match (member, receive(&mut tunnel, MESSAGE_TIMEOUT).await) {
-                    (Some(member), Ok(Reply::Offer(offer))) => Some(Lender {
+                    (Some(member), Ok(Reply::Offer(offer))) if is_asked => Some(Lender {
                         name: member.name.to_string(),
                         route,
                         offer,
@@ -189,7 +186,7 @@ impl Lenders {
             let mut parts = Vec::new();
             for part in placement.parts {
                 let Lender { name, route, .. } = &self.members[part.lender];
-                match self.lend(*route, part).await {
+                match self.request_loan(*route, part).await {
                     Ok(loan) => loans.push(loan),
                     Err(error) => {
                         refusal = Some(format!("{name} cannot hold a part now: {error}"));
@@ -221,11 +218,11 @@ impl Lenders {
         }
     }
 
-    async fn lend(&self, route: Route, part: Part) -> Result<UnixStream, Failure> {
+    async fn request_loan(&self, route: Route, part: Part) -> Result<UnixStream, Failure> {
         let mut tunnel = open(&self.sockets, route)?;
         send(
             &mut tunnel,
-            &Ask::Lend {
+            &LoanRequest::Lend {
                 memory_bytes: part.memory_bytes,
                 has_priority: self.me < route.node,
             },
@@ -240,12 +237,12 @@ impl Lenders {
 }
 
 impl Split {
-    /// Returns the most urgent news from the lenders since the last call.
-    pub(in crate::serving) fn standing(&self) -> Standing {
+    /// Polls the lenders' tunnels, and returns the most urgent status received since the last call.
+    pub(in crate::serving) fn loan_status(&self) -> LoanStatus {
         self.loans
             .iter()
-            .map(Standing::of)
-            .fold(Standing::Held, Standing::max)
+            .map(LoanStatus::of)
+            .fold(LoanStatus::Held, LoanStatus::max)
     }
 }
 

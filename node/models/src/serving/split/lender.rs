@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::{sleep, timeout};
 
-use super::loan::{Ask, MESSAGE_TIMEOUT, Offer, RECALL, Reply, receive, send};
+use super::loan::{LoanRequest, MESSAGE_TIMEOUT, Offer, RECALL, Reply, receive, send};
 use crate::calls::tunnel::{Route, Sockets};
 use crate::serving::Shared;
 use crate::serving::model::{ServedModel, Spec};
@@ -25,21 +25,20 @@ use crate::serving::process::Process;
 
 /// Interval between two checks of a loan.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The wait for this node's own use of the agent to end, for a borrower without priority and for
-/// one with it.
-const TURN_WAIT: Duration = Duration::from_secs(2);
-const PRIORITY_TURN_WAIT: Duration = Duration::from_secs(10);
+/// How long a borrower without priority, and one with it, waits for this node's own use of the
+/// model to end.
+const LOCK_WAIT: Duration = Duration::from_secs(2);
+const PRIORITY_LOCK_WAIT: Duration = Duration::from_secs(10);
 /// The wait for memory that jobs or models hold.
 const ROOM_WAIT: Duration = Duration::from_secs(60);
-/// An `rpc-server` may use this much beyond its reservation and a quarter more, because layers
-/// differ in size.
+/// An `rpc-server` may use 125 % of its reservation plus this much, because layers differ in size.
 const EXTRA_BYTES: u64 = 1 << 30;
-/// An `rpc-server` needs one thread for every two CPUs.
+/// Maximum number of threads of an `rpc-server`, which needs one for every two CPUs.
 const THREADS_MAX: u64 = 1_024;
 
 /// The result of one check of a loan.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum MemoryDemand {
     /// Nothing waits for the memory.
     Spare,
     /// A job or a model waits, or the node is draining. The borrower has only a grace period.
@@ -65,7 +64,7 @@ pub(in crate::serving) fn start_lending(shared: &Arc<Shared>) {
             (Arc::clone(shared), listener),
             |(shared, listener)| Box::pin(accept(shared, listener)),
         )),
-        // Most nodes never need it.
+        // Not a warning, because most nodes never lend memory.
         Err(error) => tracing::info!(%error, "this node cannot hold a part of a split model"),
     }
 }
@@ -73,15 +72,20 @@ pub(in crate::serving) fn start_lending(shared: &Arc<Shared>) {
 async fn accept(shared: &Arc<Shared>, listener: &UnixListener) {
     let shutdown = &shared.services.shutdown;
     while let Some(accepted) = shutdown.run_until_cancelled(listener.accept()).await {
-        let Ok((mut tunnel, _)) = accepted else {
-            // The process may have run out of descriptors.
-            sleep(CHECK_INTERVAL).await;
-            continue;
+        let mut tunnel = match accepted {
+            Ok((tunnel, _)) => tunnel,
+            Err(error) => {
+                // The process may have run out of descriptors.
+                tracing::warn!(rate_limited = true, %error, "cannot accept a borrower's connection");
+                sleep(CHECK_INTERVAL).await;
+                continue;
+            }
         };
 
         let shared = Arc::clone(shared);
         let loan = async move {
             if let Err(failure) = Box::pin(answer(&shared, &mut tunnel)).await {
+                tracing::debug!(%failure, "refused a request to lend memory");
                 // The borrower may be gone.
                 drop(send(&mut tunnel, &Reply::Refused(failure.to_string())).await);
             }
@@ -95,7 +99,7 @@ async fn accept(shared: &Arc<Shared>, listener: &UnixListener) {
 
 async fn answer(shared: &Arc<Shared>, tunnel: &mut UnixStream) -> Result<(), Failure> {
     let route = Route::read(tunnel).await?;
-    let ask: Ask = receive(tunnel, MESSAGE_TIMEOUT).await?;
+    let request: LoanRequest = receive(tunnel, MESSAGE_TIMEOUT).await?;
 
     let model = shared
         .models()
@@ -105,10 +109,10 @@ async fn answer(shared: &Arc<Shared>, tunnel: &mut UnixStream) -> Result<(), Fai
     let (spec, model) =
         served.ok_or_else(|| Failure::absent("`model serve` does not run the model there"))?;
 
-    let Ask::Lend {
+    let LoanRequest::Lend {
         memory_bytes,
         has_priority,
-    } = ask
+    } = request
     else {
         let room = shared.room(&spec).await;
         let obstacle = spec
@@ -124,13 +128,13 @@ async fn answer(shared: &Arc<Shared>, tunnel: &mut UnixStream) -> Result<(), Fai
         return send(tunnel, &Reply::Offer(offer)).await;
     };
 
-    let turn_wait = if has_priority {
-        PRIORITY_TURN_WAIT
+    let lock_wait = if has_priority {
+        PRIORITY_LOCK_WAIT
     } else {
-        TURN_WAIT
+        LOCK_WAIT
     };
-    let turn = timeout(turn_wait, model.turn.lock()).await;
-    let _turn = turn.map_err(|_| Failure::busy("it already holds the model, or a part of it"))?;
+    let guard = timeout(lock_wait, model.exclusive_use.lock()).await;
+    let _guard = guard.map_err(|_| Failure::busy("it already holds the model, or a part of it"))?;
 
     model.set_state(&spec, ModelState::Lending);
     let outcome = lend(shared, &model, &spec, route, tunnel, memory_bytes).await;
@@ -173,13 +177,13 @@ async fn lend(
 
     let check = || {
         if !server.runs_within_limits() || model.spec().is_none() {
-            Need::Ended
+            MemoryDemand::Ended
         } else if reservation.pressure() != Pressure::None
             || !model.read(|state| state.is_current(spec))
         {
-            Need::Wanted
+            MemoryDemand::Wanted
         } else {
-            Need::Spare
+            MemoryDemand::Spare
         }
     };
     hold(tunnel, CHECK_INTERVAL, shared.timeout().0, monotonic, check).await;
@@ -188,29 +192,29 @@ async fn lend(
     Ok(())
 }
 
-/// Returns when a loan ends. It calls `check` after each `interval` in which the borrower has not
-/// left.
+/// Waits until the loan ends: the borrower leaves, `check` ends it, or the memory has been wanted
+/// for longer than `grace_ms`. `check` runs once per `interval`.
 async fn hold(
     tunnel: &mut UnixStream,
     interval: Duration,
     grace_ms: u64,
     now: impl Fn() -> TimeMs,
-    mut check: impl FnMut() -> Need,
+    mut check: impl FnMut() -> MemoryDemand,
 ) {
     let mut spare_at = now();
     while timeout(interval, tunnel.read_u8()).await.is_err() && now().since_ms(spare_at) <= grace_ms
     {
         match check() {
-            Need::Spare => spare_at = now(),
+            MemoryDemand::Spare => spare_at = now(),
             // If this fails, the next read or the grace period ends the loan.
-            Need::Wanted => drop(timeout(CHECK_INTERVAL, tunnel.write_u8(RECALL)).await),
-            Need::Ended => return,
+            MemoryDemand::Wanted => drop(timeout(CHECK_INTERVAL, tunnel.write_u8(RECALL)).await),
+            MemoryDemand::Ended => return,
         }
     }
 }
 
 impl RpcServer {
-    /// Blocks.
+    /// Starts a confined `rpc-server` for the borrower in `route`. Blocks.
     fn start(
         shared: &Shared,
         model: &ServedModel,
@@ -236,13 +240,14 @@ impl RpcServer {
         })
     }
 
-    /// A server that was taken over can evade the kernel's limit, so its one process is measured as
-    /// well.
+    /// Returns whether the server is running and within its limits. A compromised server can evade
+    /// the kernel's limit, so its process is measured too.
     fn runs_within_limits(&mut self) -> bool {
         let fits = |usage: PrivateUsage| {
             usage.memory_kib <= self.limit_bytes >> 10 && usage.threads <= THREADS_MAX
         };
-        // A process can hide its sizes by ending its main thread.
+        // A process can hide its usage by ending its main thread, so unreadable usage counts as too
+        // large.
         let is_small = PrivateUsage::of(self.process.id()).is_ok_and(fits);
         is_small && self.process.exit_status().is_none()
     }
@@ -266,7 +271,10 @@ mod tests {
 
     /// Lends for up to a minute, with one check a second. Returns the loan's seconds, and whether
     /// it was recalled.
-    async fn lend_while(need: impl Fn(u64) -> Need, leaves_at_s: Option<u64>) -> (u64, bool) {
+    async fn lend_while(
+        need: impl Fn(u64) -> MemoryDemand,
+        leaves_at_s: Option<u64>,
+    ) -> (u64, bool) {
         let (mut lender, borrower) = UnixStream::pair().unwrap();
         let mut borrower = borrower.into_std().unwrap();
         let elapsed_s = Cell::new(0_u64);
@@ -277,7 +285,7 @@ mod tests {
                 borrower.shutdown(Shutdown::Write).unwrap();
             }
             if second == 60 {
-                Need::Ended
+                MemoryDemand::Ended
             } else {
                 need(second)
             }
@@ -297,9 +305,9 @@ mod tests {
     async fn recalled_loan_ends_when_the_borrower_leaves_or_its_grace_period_is_over() {
         let wanted_after_10_s = |second: u64| {
             if second > 10 {
-                Need::Wanted
+                MemoryDemand::Wanted
             } else {
-                Need::Spare
+                MemoryDemand::Spare
             }
         };
         assert_eq!(
@@ -308,6 +316,6 @@ mod tests {
             "the borrower ignores the recall"
         );
         assert_eq!(lend_while(wanted_after_10_s, Some(12)).await, (12, true));
-        assert_eq!(lend_while(|_| Need::Spare, None).await, (60, false));
+        assert_eq!(lend_while(|_| MemoryDemand::Spare, None).await, (60, false));
     }
 }

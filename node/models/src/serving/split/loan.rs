@@ -1,6 +1,6 @@
 //! The protocol with which one member borrows memory from another.
 //!
-//! A tunnel carries one [`Ask`] and one [`Reply`], each as a line of JSON. After [`Reply::Lent`],
+//! A tunnel carries one [`LoanRequest`] and one [`Reply`], each as a line of JSON. After [`Reply::Lent`],
 //! the loan lasts until either end closes the tunnel. While the lender wants its memory back, it
 //! sends [`RECALL`] every second.
 
@@ -22,7 +22,7 @@ pub(super) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 const MESSAGE_BYTES_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) enum Ask {
+pub(super) enum LoanRequest {
     Offer,
     Lend {
         memory_bytes: u64,
@@ -49,15 +49,15 @@ pub(super) struct Offer {
     pub(super) obstacle: Option<String>,
 }
 
-/// What a borrower has heard from a lender. A larger value is more urgent.
+/// The status of a loan, as the borrower sees it. A larger value is more urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::serving) enum Standing {
+pub(in crate::serving) enum LoanStatus {
     Held,
     Recalled,
     Lost,
 }
 
-impl Standing {
+impl LoanStatus {
     /// Reads what has arrived on the tunnel of a loan.
     pub(super) fn of(tunnel: &UnixStream) -> Self {
         match tunnel.try_read(&mut [0; 64]) {
@@ -119,12 +119,12 @@ mod tests {
         ));
         borrower.readable().await.unwrap();
         assert_eq!(
-            [Standing::of(&borrower), Standing::of(&borrower)],
-            [Standing::Recalled, Standing::Held]
+            [LoanStatus::of(&borrower), LoanStatus::of(&borrower)],
+            [LoanStatus::Recalled, LoanStatus::Held]
         );
         drop(lender);
         borrower.readable().await.unwrap();
-        assert_eq!(Standing::of(&borrower), Standing::Lost);
+        assert_eq!(LoanStatus::of(&borrower), LoanStatus::Lost);
     }
 
     #[tokio::test]

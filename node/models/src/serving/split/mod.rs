@@ -11,5 +11,5 @@ mod placement;
 
 pub(super) use borrower::{Lenders, Split};
 pub(super) use lender::start_lending;
-pub(super) use loan::Standing;
+pub(super) use loan::LoanStatus;
 pub(super) use placement::Shape;

@@ -69,15 +69,16 @@ impl Checker<'_> {
         ))
     }
 
-    /// Checks the arguments in `fields`, and changes `fields` to what an approver should see: with
-    /// the implied argument, and with the values of the constants that choose what is called.
+    /// Checks the arguments in `fields`. It also rewrites `fields` for display to an approver: it
+    /// adds the implied argument, and replaces names with their values in the constants that select
+    /// what is called.
     pub(super) fn arguments(
         &mut self,
         action: &Action,
         span: Span,
         fields: &mut Vec<Field>,
     ) -> Arguments {
-        // Forget the earlier uses of `item`, to learn whether an argument uses it.
+        // Reset `item`'s usage flag, to detect whether one of these arguments uses it.
         let each = Field::find(fields, "each").map(|each| each.value.span);
         let item = if each.is_some() {
             self.locals.iter().rposition(|local| local.name == "item")
@@ -97,14 +98,14 @@ impl Checker<'_> {
 
             let Word { text: name, span } = &field.name;
             let Some(parameter) = action.parameter(name) else {
-                let known = action
+                let valid_names = action
                     .parameters
                     .iter()
                     .map(|parameter| parameter.name.as_str())
                     .chain(MODIFIERS);
                 self.report(
                     span.error(format!("{} has no parameter `{name}`", action.name))
-                        .help(suggest(name, known)),
+                        .help(suggest(name, valid_names)),
                 );
                 has_unknown = true;
                 continue;
@@ -124,8 +125,8 @@ impl Checker<'_> {
             arguments.insert(name.clone(), self.built_in_argument(action, field, typed));
         }
 
-        // A missing argument is `item` if the action allows that. After an unknown name, it is not
-        // reported, because the name may be its misspelling.
+        // A missing argument defaults to `item` if the action allows that. It is not reported if
+        // there was an unknown argument, which may be a misspelling of it.
         for parameter in &action.parameters {
             let name = parameter.name.as_str();
             let is_implied = ITEM_PARAMETERS.contains(&(&action.name, name))
@@ -160,11 +161,12 @@ impl Checker<'_> {
         arguments
     }
 
-    /// Checks a command, an agent or a model that is a parameter of the plan, by checking each of
-    /// its choices. Returns `None` for any other argument.
+    /// Checks a `command`, `agent` or `model` argument that is a plan parameter, by checking each
+    /// of its choices. Returns `None` for any other argument.
     fn chosen_argument(&mut self, action: &Action, field: &Field) -> Option<Typed> {
-        let user = field.name.text.as_str();
-        let ("command" | "agent" | "model", Form::Name(name)) = (user, &field.value.form) else {
+        let argument_name = field.name.text.as_str();
+        let ("command" | "agent" | "model", Form::Name(name)) = (argument_name, &field.value.form)
+        else {
             return None;
         };
         let declared = self
@@ -173,7 +175,7 @@ impl Checker<'_> {
             .find(|declared| declared.name == *name)?;
         let Type::Choice(choices) = declared.kind.clone() else {
             let error = field.value.span.error(format!(
-                "`{user}` must be a constant, or a parameter with `choices`"
+                "`{argument_name}` must be a constant, or a parameter with `choices`"
             ));
             return Some(self.report(error.help(format!(
                 "list the `choices` of `{name}`, so that an approver sees them"
@@ -192,9 +194,10 @@ impl Checker<'_> {
         Some(self.expression(&field.value))
     }
 
-    /// Checks an expression whose value must be known before the run.
-    pub(super) fn constant(&mut self, node: &Node, wanted: &Type, user: &str) -> Typed {
-        let typed = self.typed(node, wanted, user);
+    /// Checks an expression whose value must be known before the run. `subject` names it in errors,
+    /// such as "`retries`".
+    pub(super) fn constant(&mut self, node: &Node, wanted: &Type, subject: &str) -> Typed {
+        let typed = self.typed(node, wanted, subject);
         if typed.constant().is_some() {
             return typed;
         }
@@ -202,7 +205,7 @@ impl Checker<'_> {
             or the result of a call";
         self.report(
             node.span
-                .error(format!("{user} must be a constant"))
+                .error(format!("{subject} must be a constant"))
                 .help(help),
         )
     }
@@ -213,11 +216,11 @@ impl Checker<'_> {
         typed: Typed,
         wanted: &Type,
         node: &Node,
-        user: &str,
+        subject: &str,
     ) -> Typed {
         let mismatch = |found: &str| {
             node.span.error(format!(
-                "{user} needs {}, but this is {found}",
+                "{subject} needs {}, but this is {found}",
                 describe(wanted)
             ))
         };
@@ -249,35 +252,35 @@ impl Checker<'_> {
                 (Err(_), Value::Number(number)) => {
                     self.report(mismatch(&clip(&number.to_string())))
                 }
-                (Err(reason), _) => self.report(node.span.error(format!("{user}: {reason}"))),
+                (Err(reason), _) => self.report(node.span.error(format!("{subject}: {reason}"))),
             },
         }
     }
 
     /// Checks an expression against a type. A size or a duration may be written as a string, as is
     /// natural in JSON.
-    pub(super) fn typed(&mut self, node: &Node, wanted: &Type, user: &str) -> Typed {
+    pub(super) fn typed(&mut self, node: &Node, wanted: &Type, subject: &str) -> Typed {
         let typed = match (&node.form, wanted) {
             (Form::Text(text), Type::Size | Type::Duration) => {
                 number(text).unwrap_or_else(|| self.expression(node))
             }
             _ => self.expression(node),
         };
-        self.require(typed, wanted, node, user)
+        self.require(typed, wanted, node, subject)
     }
 
     fn argument(&mut self, parameter: &Parameter, node: &Node) -> Typed {
-        let user = format!("`{}`", parameter.name);
+        let subject = format!("`{}`", parameter.name);
         // `program` may also be `file(..)`, which is checked later.
         let typed = if parameter.is_constant && parameter.name != "program" {
-            self.constant(node, &parameter.kind, &user)
+            self.constant(node, &parameter.kind, &subject)
         } else {
-            self.typed(node, &parameter.kind, &user)
+            self.typed(node, &parameter.kind, &subject)
         };
         if parameter.is_required && typed.constant() == Some(&Value::Null) {
             return self.report(
                 node.span
-                    .error(format!("{user} is required, so it cannot be null")),
+                    .error(format!("{subject} is required, so it cannot be null")),
             );
         }
         typed
@@ -330,7 +333,8 @@ impl Checker<'_> {
             .map(Value::Text)
             .or_else(|| typed.constant().cloned());
         if !is_literal && let Some(value) = value {
-            // Each step's text is stored and sent, so it counts for more than a shared constant.
+            // Charge the value four times, because the step's text is also stored and sent to
+            // clients.
             for _ in 0..4 {
                 self.charge_value(&value, 0, node.span);
             }

@@ -20,7 +20,7 @@ use crate::value::Value;
 const BUILT_IN_PROGRAMS: [&str; 2] = ["builtin:colstats", "builtin:toolbox"];
 /// Maximum number of different schemas in a plan. Compiling one can be slow.
 const SCHEMAS_MAX: usize = 128;
-/// A `stdin` with one of these endings is taken for a file name.
+/// A `stdin` text with one of these endings is assumed to be a file name that lacks `file()`.
 const DATA_ENDINGS: [&str; 6] = [".csv", ".tsv", ".txt", ".json", ".jsonl", ".md"];
 
 impl Checker<'_> {
@@ -177,16 +177,16 @@ pub(super) fn result_kind(action: &Action, arguments: &Arguments) -> Kind {
 fn check_listed(
     name: &str,
     what: &str,
-    known: Option<&[String]>,
+    available: Option<&[String]>,
     span: Span,
 ) -> Result<(), Diagnostic> {
     let error = span.error(format!("unknown {what} `{}`", clip(name)));
-    match known {
+    match available {
         Some([]) => Err(error.help(format!(
             "no {what} is available now; attach one with `mesh30k agent attach`"
         ))),
-        Some(known) if known.iter().all(|it| it != name) => {
-            Err(error.help(suggest(name, known.iter().map(String::as_str))))
+        Some(available) if available.iter().all(|it| it != name) => {
+            Err(error.help(suggest(name, available.iter().map(String::as_str))))
         }
         _ => Ok(()),
     }

@@ -17,8 +17,8 @@ use crate::value::{DEPTH_MAX, Value};
 
 /// Maximum number of diagnostics for one plan.
 pub const DIAGNOSTICS_MAX: usize = 20;
-/// Maximum size of the constants and types in a plan, counting each use. A short plan can describe
-/// huge ones.
+/// Maximum size of the constants and types in a plan, counting each use. This stops expansion
+/// attacks, in which a short plan describes huge values.
 const EXPANDED_BYTES_MAX: usize = 32 << 20;
 
 /// Checks one plan from top to bottom, and builds its steps.
@@ -30,7 +30,8 @@ pub(super) struct Checker<'a> {
     /// The block that is being checked, and those around it, outermost first.
     pub(super) frame: Frame<'a>,
     pub(super) outer: Vec<Frame<'a>>,
-    /// The visible ones of `item`, `index`, `round`, `previous` and `result`, innermost last.
+    /// The variables in scope that modifiers define (`item`, `index`, `round`, `previous` and
+    /// `result`), innermost last.
     pub(super) locals: Vec<Local>,
     pub(super) nesting: Nesting,
     pub(super) parameters: Vec<PlanParameter>,
@@ -63,14 +64,15 @@ pub(super) struct Frame<'a> {
     pub(super) last_users: BTreeMap<Resource, usize>,
 }
 
-/// Something whose users run in their written order.
+/// An agent or a file. The steps that use the same one run in source order.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Resource {
     Agent(String),
     File(String),
 }
 
-/// An argument of a call that a run's arguments may reach only if the plan declares that.
+/// A taint sink: an argument of a call that a run's arguments may influence only if the plan
+/// declares it with `may_choose`.
 pub(super) struct Sink {
     /// The path of the step.
     pub(super) step: String,
@@ -88,14 +90,14 @@ pub(super) struct Local {
     pub(super) is_used: bool,
 }
 
-/// What a call in the current expression must respect to become a step of its own.
+/// The restrictions on hoisting a call in the current expression into a step of its own.
 #[derive(Clone, Default)]
 pub(super) struct Nesting {
-    /// Why no call can be nested here.
+    /// If set, no call can be nested here, for this reason.
     pub(super) refusal: Option<&'static str>,
-    /// Why only calls that compute on files can be nested here.
+    /// If set, only pure `file.*` calls can be nested here, for this reason.
     pub(super) effect_refusal: Option<&'static str>,
-    /// The `when` and `after` of the enclosing step, which the call takes over.
+    /// The `when` and `after` of the enclosing step, which the nested call inherits.
     pub(super) inherited: Vec<Arc<Field>>,
     /// Inside a nested call: the number of locals that were defined outside it.
     pub(super) outside_locals: usize,
@@ -167,8 +169,8 @@ impl<'a> Checker<'a> {
 
     pub(super) fn report(&mut self, diagnostic: Diagnostic) -> Typed {
         if self.diagnostics.contains(&diagnostic) {
-            // Nested calls repeat a `when` with its mistakes, and each search for a similar name
-            // takes time.
+            // Nested calls inherit a `when` and so repeat its mistakes. Charge each duplicate,
+            // because its search for a similar name takes time.
             self.expanded_bytes = self
                 .expanded_bytes
                 .saturating_add(EXPANDED_BYTES_MAX / DIAGNOSTICS_MAX);

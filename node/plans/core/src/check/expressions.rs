@@ -65,14 +65,14 @@ impl Checker<'_> {
         self.fold(expression, kind, node.span)
     }
 
-    /// Checks an expression that must be a boolean. `user` is what needs it, such as "`when`".
-    pub(super) fn condition(&mut self, node: &Node, user: &str) -> Expression {
+    /// Checks an expression that must be a boolean. `subject` names it in errors, such as "`when`".
+    pub(super) fn condition(&mut self, node: &Node, subject: &str) -> Expression {
         let typed = self.expression(node);
-        self.require(typed, &Type::Bool, node, user).expression
+        self.require(typed, &Type::Bool, node, subject).expression
     }
 
-    /// Adjacent constant texts are joined, so that a constant directory at the start of a path is
-    /// one part.
+    /// Checks the parts of a string template. Adjacent constant texts are joined, so that a
+    /// constant directory at the start of a path is one part.
     fn template(&mut self, parts: &[Part]) -> Vec<Expression> {
         let mut checked = Vec::new();
         let mut pending = String::new();
@@ -104,7 +104,7 @@ impl Checker<'_> {
     fn index(&mut self, base: &Node, key_node: &Node) -> Typed {
         let base = self.expression(base);
         let key = self.expression(key_node);
-        match looked_up(&base.kind, &key) {
+        match index_result_kind(&base.kind, &key) {
             Ok(kind) => self.fold(
                 Expression::Index(base.expression.into(), key.expression.into()),
                 kind,
@@ -115,7 +115,7 @@ impl Checker<'_> {
     }
 
     fn binary(&mut self, operator: Operator, left: &Node, right: &Node, span: Span) -> Typed {
-        let user = format!("`{}`", symbol(operator).0);
+        let subject = format!("`{}`", symbol(operator).0);
 
         // These operators may skip their right side, so no call may be nested in it.
         let refusal = self.nesting.refusal;
@@ -129,8 +129,8 @@ impl Checker<'_> {
         let kind = match operator {
             Operator::Default => first.kind.clone().or(second.kind.clone()),
             Operator::And | Operator::Or => {
-                first = self.require(first, &Type::Bool, left, &user);
-                second = self.require(second, &Type::Bool, right, &user);
+                first = self.require(first, &Type::Bool, left, &subject);
+                second = self.require(second, &Type::Bool, right, &subject);
                 Kind::Bool
             }
             Operator::Equal | Operator::NotEqual if can_be_equal(&first.kind, &second.kind) => {
@@ -138,7 +138,7 @@ impl Checker<'_> {
             }
             Operator::Equal | Operator::NotEqual => {
                 let message = format!(
-                    "{user} compares {} with {}, which are never equal",
+                    "{subject} compares {} with {}, which are never equal",
                     first.kind, second.kind
                 );
                 return self.report(
@@ -160,17 +160,20 @@ impl Checker<'_> {
                     };
                     return self.report(
                         node.span
-                            .error(format!("{user} needs numbers, but this is {}", typed.kind))
+                            .error(format!(
+                                "{subject} needs numbers, but this is {}",
+                                typed.kind
+                            ))
                             .help(help),
                     );
                 }
 
                 if !can_be_equal(&first.kind, &second.kind) && operator != Operator::Divide {
                     return self.report(
-                        span.error(format!("{user} cannot combine a size and a duration")),
+                        span.error(format!("{subject} cannot combine a size and a duration")),
                     );
                 }
-                calculated(operator, &first.kind, &second.kind)
+                arithmetic_result_kind(operator, &first.kind, &second.kind)
             }
         };
 
@@ -182,8 +185,8 @@ impl Checker<'_> {
     }
 
     fn function(&mut self, name: &Word, nodes: &[Node]) -> Typed {
-        let known = Function::ALL.iter().find(|entry| entry.1 == name.text);
-        if known.is_none() && !SPECIAL_FUNCTIONS.contains(&name.text.as_str()) {
+        let definition = Function::ALL.iter().find(|entry| entry.1 == name.text);
+        if definition.is_none() && !SPECIAL_FUNCTIONS.contains(&name.text.as_str()) {
             let help = suggest(
                 &name.text,
                 Function::ALL
@@ -198,7 +201,7 @@ impl Checker<'_> {
             );
         }
 
-        let count = known.map_or(1, |entry| entry.2);
+        let count = definition.map_or(1, |entry| entry.2);
         let node = match nodes.first() {
             Some(node) if nodes.len() == count => node,
             _ => {
@@ -212,7 +215,7 @@ impl Checker<'_> {
             }
         };
 
-        let Some(&(function, ..)) = known else {
+        let Some(&(function, ..)) = definition else {
             return if name.text == "file" {
                 self.file(node)
             } else {
@@ -221,7 +224,7 @@ impl Checker<'_> {
         };
 
         let arguments: Vec<_> = nodes.iter().map(|node| self.expression(node)).collect();
-        match applied(function, &arguments[0].kind) {
+        match function_result_kind(function, &arguments[0].kind) {
             Ok(kind) => {
                 let arguments = arguments
                     .into_iter()
@@ -252,7 +255,7 @@ pub(super) fn number(text: &str) -> Option<Typed> {
 }
 
 /// Returns the type of `base[key]`, or a message and a help text.
-fn looked_up(base: &Kind, key: &Typed) -> Result<Kind, (String, String)> {
+fn index_result_kind(base: &Kind, key: &Typed) -> Result<Kind, (String, String)> {
     match (base, &key.kind, key.text()) {
         (Kind::Any, Kind::Any | Kind::Number | Kind::Text, _)
         | (Kind::List(_) | Kind::Record(_), Kind::Any, _) => Ok(Kind::Any),
@@ -264,7 +267,7 @@ fn looked_up(base: &Kind, key: &Typed) -> Result<Kind, (String, String)> {
                 "len(list) counts its items".to_owned(),
             ))
         }
-        (Kind::List(item), Kind::Text, _) => looked_up(item, key).map(Kind::list),
+        (Kind::List(item), Kind::Text, _) => index_result_kind(item, key).map(Kind::list),
         (Kind::Record(fields), _, Some(name)) => fields.get(name).cloned().ok_or_else(|| {
             (
                 format!("unknown field `{}`", clip(name)),
@@ -308,7 +311,7 @@ fn can_be_equal(left: &Kind, right: &Kind) -> bool {
 }
 
 /// Returns the type of an operation on two numeric values.
-fn calculated(operator: Operator, left: &Kind, right: &Kind) -> Kind {
+fn arithmetic_result_kind(operator: Operator, left: &Kind, right: &Kind) -> Kind {
     match (operator, left, right) {
         (
             Operator::Less | Operator::LessOrEqual | Operator::Greater | Operator::GreaterOrEqual,
@@ -322,7 +325,7 @@ fn calculated(operator: Operator, left: &Kind, right: &Kind) -> Kind {
 }
 
 /// Returns the type of a function's result, or what its first argument must be.
-fn applied(function: Function, first: &Kind) -> Result<Kind, &'static str> {
+fn function_result_kind(function: Function, first: &Kind) -> Result<Kind, &'static str> {
     let is_text = matches!(first, Kind::Any | Kind::Text | Kind::Content);
     let item = match first {
         Kind::List(item) => Some(&**item),

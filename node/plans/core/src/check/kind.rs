@@ -7,9 +7,10 @@ use std::sync::Arc;
 use crate::types::Type;
 use crate::value::Value;
 
-/// What each part of a type or a constant counts as, besides its text.
+/// The size charged for each node of a type or a constant, in addition to its text.
 pub(super) const PART_BYTES: usize = 32;
-/// Maximum size of the type of a name. A larger one is replaced, because each step could double it.
+/// Maximum size of a name's inferred type. A larger one becomes [`Kind::Any`], because each step
+/// could double its size.
 const KIND_BYTES_MAX: usize = 4 << 10;
 
 /// What is known about a value before the run. Any value may also be null.

@@ -1,5 +1,5 @@
-//! The type checker: it refuses all that can be refused before a run, and turns a syntax tree into
-//! a [`Program`].
+//! The type checker: it reports every mistake that can be found before a run, and turns a syntax
+//! tree into a [`Program`].
 //!
 //! It makes one pass over the statements. On the way it resolves names, folds constants with the
 //! interpreter's own evaluator, inserts implied steps and records what each step needs. After a

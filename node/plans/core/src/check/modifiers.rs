@@ -87,8 +87,8 @@ impl Checker<'_> {
         }
     }
 
-    /// Checks the modifiers that see the `result` of the step's body, and then keeps only the first
-    /// `locals` names. Returns the type of the whole step.
+    /// Checks `check` and `until`, which see the `result` of the step's body. Then drops the step's
+    /// local names, keeping the first `locals`. Returns the type of the whole step.
     pub(super) fn inner_modifiers(
         &mut self,
         step: &mut Step,
@@ -128,15 +128,15 @@ impl Checker<'_> {
             min: min.into(),
             max: max.into(),
         };
-        let user = format!("`{}`", field.name.text);
-        match self.constant(&field.value, &wanted, &user).constant() {
+        let subject = format!("`{}`", field.name.text);
+        match self.constant(&field.value, &wanted, &subject).constant() {
             Some(Value::Number(count)) => return *count as u32,
             Some(Value::Null) => {
                 _ = self.report(
                     field
                         .value
                         .span
-                        .error(format!("{user} needs an {wanted}, but this is null")),
+                        .error(format!("{subject} needs an {wanted}, but this is null")),
                 )
             }
             _ => {}
@@ -153,7 +153,7 @@ impl Checker<'_> {
         for node in nodes {
             match &node.form {
                 _ if self.has_stopped() => return,
-                Form::Name(name) | Form::Text(name) if self.need(name).is_some() => {}
+                Form::Name(name) | Form::Text(name) if self.record_dependency(name).is_some() => {}
                 Form::Name(name) | Form::Text(name) if !self.is_visible(name) => {
                     self.report(self.unresolved(&clip(name), node.span));
                 }

@@ -42,7 +42,7 @@ impl<'a> Checker<'a> {
                 );
             }
             Typed::new(Expression::Name(name.to_owned()), local.kind.clone())
-        } else if let Some(typed) = self.need(name) {
+        } else if let Some(typed) = self.record_dependency(name) {
             typed.clone()
         } else {
             return self.report(self.unresolved(name, span));
@@ -60,7 +60,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Records that the current statement needs the step with this name, if there is one.
-    pub(super) fn need(&mut self, name: &str) -> Option<&Typed> {
+    pub(super) fn record_dependency(&mut self, name: &str) -> Option<&Typed> {
         self.outer
             .iter_mut()
             .chain([&mut self.frame])
@@ -96,7 +96,7 @@ impl<'a> Checker<'a> {
                 ))
                 .help("add on_failure=\"skip\" to the call or the block"),
             Some(_) => {
-                self.need(name);
+                self.record_dependency(name);
                 let fields = [
                     ("code", Kind::Text),
                     ("message", Kind::Text),
@@ -162,9 +162,9 @@ impl<'a> Checker<'a> {
         }
 
         // The name may belong to this step or to a later one.
-        let is_it = |statement: &Statement| name_of(statement) == Some(name);
+        let defines_name = |statement: &Statement| name_of(statement) == Some(name);
         for remaining in self.frames().map(|frame| frame.remaining) {
-            let Some(position) = remaining.iter().position(is_it) else {
+            let Some(position) = remaining.iter().position(defines_name) else {
                 continue;
             };
 

@@ -95,7 +95,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// Refuses each sink that a parameter can reach without declaring it.
+    /// Reports each sink that a parameter can reach without declaring it in `may_choose`.
     pub(super) fn check_sinks(&mut self, program: &Program) {
         if self.sinks.is_empty() {
             return;
@@ -161,16 +161,16 @@ impl<'a> Checker<'a> {
             Type::Integer { .. } => &["min", "max"],
             _ => &[],
         };
-        let known = [&["type", "default", "may_choose"][..], own].concat();
+        let valid_options = [&["type", "default", "may_choose"][..], own].concat();
         for Word { text, span } in options.iter().map(|option| &option.name) {
-            if !known.contains(&text.as_str()) {
+            if !valid_options.contains(&text.as_str()) {
                 let message = format!(
                     "a parameter of the type {kind} has no option `{}`",
                     clip(text)
                 );
                 self.report(
                     span.error(message)
-                        .help(suggest(text, known.iter().copied())),
+                        .help(suggest(text, valid_options.iter().copied())),
                 );
             }
         }
@@ -282,8 +282,10 @@ impl<'a> Checker<'a> {
     }
 
     fn may_choose(&mut self, options: &[Field]) -> BTreeSet<Target> {
-        let known = Type::Choice(Target::ALL.map(|target| target.name().to_owned()).into());
-        let names = self.texts(options, "may_choose", known).unwrap_or_default();
+        let targets = Type::Choice(Target::ALL.map(|target| target.name().to_owned()).into());
+        let names = self
+            .texts(options, "may_choose", targets)
+            .unwrap_or_default();
         Target::ALL
             .into_iter()
             .filter(|target| names.iter().any(|name| name == target.name()))
@@ -325,10 +327,11 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// Returns what the argument `name` of a call chooses. The arguments that are always constants need
-/// no entry.
+/// Returns what the argument `name` of a call selects, if it is a taint sink. Arguments that must
+/// be constants need no entry.
 fn target(action: &Action, name: &str, arguments: &Arguments) -> Option<Target> {
-    // A path to a program is not a constant here, but the step that reads it.
+    // Only a built-in program is still a constant text here. A program's path has become a
+    // reference to the step that reads it.
     let is_built_in = arguments
         .get("program")
         .is_some_and(|program| program.text().is_some());

@@ -78,8 +78,8 @@ impl Checker<'_> {
         path
     }
 
-    /// A computed path starts with a constant directory and a `/`. The run refuses `..`, so it
-    /// stays in that directory.
+    /// Checks the path of a `file.write`. A computed path must start with a constant directory and
+    /// a `/`. The run rejects `..`, so the path cannot leave that directory.
     pub(super) fn write_path(&mut self, mut typed: Typed, span: Span) -> Typed {
         if typed.constant().is_some() {
             return self.constant_path(&typed, span);
@@ -117,9 +117,9 @@ impl Checker<'_> {
         let Some(Value::List(items)) = typed.constant() else {
             return Vec::new();
         };
-        // A step with a mistake may be the one that reads an input.
         let mut paths = Vec::new();
 
+        // After an earlier mistake, `read_paths` may be incomplete.
         let has_all_reads = self.diagnostics.is_empty();
         for (index, item) in items.iter().enumerate() {
             let span = if let Form::List(nodes) = &node.form {

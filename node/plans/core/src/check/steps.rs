@@ -13,7 +13,7 @@ use crate::program::{Body, OnFailure, STEPS_MAX, Step};
 use crate::syntax::{self, Block, Field, Form, Node, Span, Statement, Word, flat, flat_block};
 use crate::value::Value;
 
-/// What a copy of a syntax tree counts as, for each byte of its source.
+/// The size charged for copying a syntax tree, per byte of its source.
 const SYNTAX_BYTES_PER_SOURCE_BYTE: usize = 16;
 
 impl<'a> Checker<'a> {
@@ -51,11 +51,11 @@ impl<'a> Checker<'a> {
 
     /// Turns a call inside an expression into an implied step, if that keeps its meaning.
     pub(super) fn nested_call(&mut self, action: &Word, fields: &[Field]) -> Typed {
-        let Some(known) = self.action(&action.text, action.span) else {
+        let Some(resolved) = self.action(&action.text, action.span) else {
             return Typed::invalid();
         };
 
-        let is_pure = known.hazard == Hazard::None && known.name.starts_with("file.");
+        let is_pure = resolved.hazard == Hazard::None && resolved.name.starts_with("file.");
         let has = |name: &str| Field::find(fields, name).is_some();
         let inherited = &self.nesting.inherited;
         let has_conflict = inherited

@@ -20,7 +20,7 @@ pub(super) enum ReplyError {
     Step { name: String, error: StepError },
 }
 
-/// The reason why a step fits no form.
+/// The reason why a step in a reply is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StepError {
     #[error(r#"a step must look like {{"ACTION":{{"FIELD":"VALUE"}}}}"#)]

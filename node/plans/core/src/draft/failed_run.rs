@@ -12,8 +12,8 @@ pub struct FailedRun {
     pub id: Hash,
     /// The text of its plan.
     pub source: String,
-    /// The failed step and its error. A program may have written it, so it never becomes part of
-    /// the request, which decides the files and agents that a draft may use.
+    /// The failed step and its error. It is untrusted program output, so it is never added to the
+    /// request, which determines the files and agents that a draft may use.
     pub error: String,
 }
 

@@ -1,5 +1,5 @@
-//! The kinds of steps that a model may write. One description gives the schema, the prompt and the
-//! validation.
+//! The kinds of steps that a model may write. The JSON Schema, the prompt and the validation are
+//! all derived from one [`Form`] per kind.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -200,7 +200,7 @@ impl Form {
         Ok(())
     }
 
-    /// A field whose name ends with `?` is optional.
+    /// Creates a form. A field whose name ends with `?` is optional.
     fn new<const N: usize>(name: &str, summary: &str, fields: [(&str, Type); N]) -> Self {
         let field = |(name, kind): (&str, Type)| Field {
             name: name.trim_end_matches('?').to_owned(),
@@ -217,7 +217,8 @@ impl Form {
     fn programs(brief: &Brief, from: &Type) -> Vec<Self> {
         let sqlite = brief.interpreter("sqlite");
         let python = brief.interpreter("python");
-        // A small model forgets an optional input.
+        // Make the input required if there is one, because small models tend to omit optional
+        // fields.
         let stdin = (
             if is_possible(from) { "from" } else { "from?" },
             from.clone(),
@@ -387,7 +388,8 @@ fn per() -> Type {
     Type::Choice(vec!["all".to_owned(), "line".to_owned()])
 }
 
-/// Returns false for a choice among nothing. The catalog bounds the depth of types.
+/// Returns false for a choice without options, or a list of such choices. The catalog bounds the
+/// depth of the recursion.
 fn is_possible(kind: &Type) -> bool {
     match kind {
         Type::Choice(choices) => !choices.is_empty(),
@@ -424,8 +426,8 @@ fn schema(kind: &Type) -> Json {
     }
 }
 
-/// llama.cpp generates the required properties in the order of the map, which is alphabetical, and
-/// then the others.
+/// Returns the schema of an object. llama.cpp generates the required properties first, in the map's
+/// alphabetical order, and then the others.
 fn object(properties: Map<String, Json>, required: Vec<&str>) -> Json {
     json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false })
 }

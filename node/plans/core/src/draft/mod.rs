@@ -132,7 +132,7 @@ impl Drafter {
         })
     }
 
-    /// Takes the model's answer, without its thoughts.
+    /// Processes the model's reply, which must not include its reasoning.
     pub fn on_reply(&mut self, content: &str) -> Next {
         let content = content.trim();
         self.reply = format!("{content:.2000}");
@@ -175,7 +175,8 @@ impl Drafter {
             .find('{')
             .and_then(|at| content.get(at..))
             .unwrap_or_default();
-        // The streaming parser also obeys the reserved key, which counting refuses.
+        // The streaming parser would also interpret `serde_json`'s reserved key. `count_values`
+        // rejects that key.
         count_values(start.as_bytes()).map_err(ReplyError::Json)?;
         let reply = serde_json::Deserializer::from_str(start)
             .into_iter::<Map<String, Json>>()

@@ -163,7 +163,8 @@ pub(super) fn messages(brief: &Brief) -> Vec<Json> {
         .collect()
 }
 
-/// Returns a line for each form that is not in `names` yet, and adds it there.
+/// Returns a description line for each form that is not yet in `names`, and adds the form to
+/// `names`.
 fn describe(brief: &Brief, names: &mut BTreeSet<String>) -> String {
     let line = |form: Form| {
         let fields = form

@@ -15,15 +15,15 @@ use crate::redact::redact;
 use crate::types::Type;
 use crate::value::{Contents, DEPTH_MAX, TEXT_BYTES_MAX, Value, ValueError};
 
-/// What each value counts as, besides its text.
+/// Bytes charged for each value, in addition to its text.
 const VALUE_BYTES: usize = 64;
-/// What building a record counts as, besides its fields. A `BTreeMap` allocates eleven entries at
-/// once.
+/// Bytes charged for building a record, in addition to its fields. A `BTreeMap` allocates eleven
+/// entries at once.
 const RECORD_BYTES: usize = 1 << 10;
-/// What the bookkeeping for one step of a block, or for one of its needs, counts as, besides the
-/// name.
+/// Bytes charged for the bookkeeping of one step of a block, or of one dependency, in addition to
+/// the name.
 const STEP_BYTES: usize = 128;
-/// What a step or an item that has started counts as. Its future has about this size while it
+/// Bytes charged for a step or an item that has started. Its future has about this size while it
 /// waits.
 pub(super) const STARTED_STEP_BYTES: usize = 3 << 10;
 /// Number of copies of its id that a waiting attempt holds, in its scopes and its request.
@@ -77,7 +77,7 @@ impl Evaluator {
 
         // If this exhausts the limit, the next step ends the run.
         drop(self.charge(RECORD_BYTES + 2 * failure.detail.len()));
-        // A plan is likely to send its errors to a model.
+        // Redact secrets, because a plan is likely to send its errors to a model.
         let redacted = |text: &str| Value::text(&redact(text, &[]));
         Some(Value::record([
             ("code", Value::text(failure.code.name())),
@@ -242,8 +242,8 @@ impl Evaluator {
         self.as_text(&self.bounded(value.clone())?)
     }
 
-    /// Returns the text of a bounded value. JSON counts as processed, because escapes make it
-    /// larger than the value.
+    /// Converts a value that has passed [`Self::bounded`] to text. The JSON of a list or a record
+    /// is charged again, because escapes can make it larger than the value.
     fn as_text(&self, value: &Value) -> Result<Arc<str>, ValueError> {
         let text = value.to_text(self)?;
         if matches!(value, Value::List(_) | Value::Record(_)) {
@@ -333,8 +333,8 @@ impl Evaluator {
         (left, right): (&Expression, &Expression),
         scope: &Scope,
     ) -> Evaluated {
-        // The right side is skipped if the left decides. Either side can decide although the other
-        // is unknown.
+        // Short-circuit with three-valued logic: `false and unknown` is false, and `true or
+        // unknown` is true, in either order.
         if let Operator::And | Operator::Or = operator {
             let deciding = Some(operator == Operator::Or);
             let first = self.condition(left, scope)?;

@@ -13,12 +13,12 @@ pub(super) struct Scope {
     pub(super) id: String,
     /// Number of earlier attempts of the enclosing steps.
     pub(super) retry: u32,
-    /// True if an enclosing block deals with failures.
+    /// True if an enclosing step has `retries` or an `on_failure` other than "stop".
     pub(super) has_handler: bool,
     pub(super) is_one_of_many: bool,
     /// True if this step or an enclosing block has a `check`.
     pub(super) is_checked: bool,
-    /// Receives the failure after which the innermost step was skipped.
+    /// Set to the failure that caused the innermost step to be skipped.
     pub(super) skipped_after: Arc<OnceLock<Failure>>,
     innermost: Option<Arc<Names>>,
 }
@@ -34,7 +34,8 @@ pub(super) fn error_name(step: &str) -> String {
 }
 
 impl Scope {
-    /// Returns a scope with a longer id and more names, which hide equal ones.
+    /// Returns a child scope, with `suffix` appended to the id. Its `values` shadow outer ones of
+    /// the same name.
     pub(super) fn enter<'a>(
         &self,
         suffix: &str,

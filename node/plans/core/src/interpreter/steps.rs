@@ -19,7 +19,7 @@ use crate::expression::Expression;
 use crate::program::{Body, ITEMS_MAX, OnFailure, Step};
 use crate::value::{Fields, Value, ValueError};
 
-/// A step's result. An error travels up to the enclosing block that deals with it.
+/// A step's result. An error propagates to the nearest enclosing block that handles failures.
 type Outcome = Result<Value, Failure>;
 
 impl Shared {
@@ -333,8 +333,9 @@ impl Shared {
         .await
     }
 
-    /// Evaluates until all files could be read. A failed read must not fail the step: a replay
-    /// would not fail in the same way, so its calls would get other ids and be made again.
+    /// Runs `evaluate`, and retries it until all files can be read. A read error must not fail the
+    /// step: a replay would not hit the same error, so its calls would get different ids and be
+    /// made again.
     async fn read(&self, evaluate: impl Fn() -> Evaluated) -> Outcome {
         loop {
             let outcome = evaluate();
@@ -404,6 +405,7 @@ impl Shared {
         Ok(self.evaluator.bounded(result)?)
     }
 
+    /// Reports a failed step to the driver, and waits for its decision.
     async fn raise(&self, step: &Step, id: String, failure: Failure) -> Decision {
         let (sender, decision) = oneshot::channel();
         {
@@ -423,6 +425,7 @@ impl Shared {
         decision
     }
 
+    /// Counts visits of steps, and ends the run if they exceed [`VISITS_MAX`].
     async fn visit(&self, count: usize) {
         let visits = {
             let mut state = self.state();
@@ -450,6 +453,7 @@ impl Shared {
         pending().await
     }
 
+    /// Records a step's outcome in its progress counters, and passes the outcome on.
     fn conclude(&self, step: &Step, outcome: Outcome) -> Outcome {
         self.count(step, |progress| match outcome {
             Ok(Value::Null) => progress.skipped += 1,

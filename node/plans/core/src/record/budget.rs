@@ -19,7 +19,7 @@ pub enum Demand {
     /// A share of what is free, even if that is nothing. The price of a task is not known in
     /// advance, and may be 0.
     Share,
-    /// All that is free, because this amount was not enough for a task's next part.
+    /// All that is free, because a task's next part needed more than this amount.
     MoreThan(Uftns),
     Exactly(Uftns),
 }
@@ -41,7 +41,8 @@ impl Budget {
         match demand {
             // One more share is left for the steps that become ready later.
             Demand::Share => Some(Uftns(free.0 / rivals.saturating_add(2))),
-            // Doubling bounds the number of attempts.
+            // While other batches may still free money, wait for twice the amount that was too
+            // small. This bounds the number of attempts.
             Demand::MoreThan(lacked) => {
                 let factor = if self.reserved.is_zero() { 1 } else { 2 };
                 (free.0 > lacked.0.saturating_mul(factor)).then_some(free)

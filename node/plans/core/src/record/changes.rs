@@ -26,7 +26,8 @@ pub struct NetChange {
 }
 
 impl NetChange {
-    /// Returns whether the run may have left a file with this content. `None` is a missing file.
+    /// Returns whether a file with this content may be the result of the run's own writes, and so
+    /// has not been edited since. `None` stands for a missing file.
     pub fn is_left_by_run(&self, content: Option<BlobRef>) -> bool {
         content.is_some_and(|content| content == self.after || Some(content) == self.unconfirmed)
     }
@@ -49,12 +50,12 @@ impl Changes {
     /// have to be a directory.
     pub fn obstacle(&self, path: &str) -> Option<&str> {
         let mut directories = path.match_indices('/').map(|(end, _)| &path[..end]);
-        // `0` is the character after the slash.
+        // The range holds all paths below `path`, because `0` follows `/` in ASCII.
         let mut inside = self.0.range(format!("{path}/")..format!("{path}0"));
-        let found = directories
+        let conflict = directories
             .find_map(|directory| self.0.get_key_value(directory))
             .or_else(|| inside.next());
-        found.map(|(path, _)| path.as_str())
+        conflict.map(|(path, _)| path.as_str())
     }
 
     /// Adds a write that is about to happen.

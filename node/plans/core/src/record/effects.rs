@@ -123,7 +123,8 @@ fn describe(step: &Step, action: &Action, calls: &BTreeMap<String, bool>) -> Str
     )
 }
 
-/// Other arguments are not compared: a payment with a reworded text is still a second payment.
+/// Returns whether `new` has the same action and target as `old`. Other arguments are not compared,
+/// because a payment with a reworded text is still a second payment.
 fn may_repeat(new: &Step, old: &Step) -> bool {
     let is_same_action = new
         .action()

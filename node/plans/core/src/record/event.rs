@@ -27,8 +27,8 @@ pub enum Event {
         id: Hash,
         batch: Batch,
     },
-    /// Agents may have acted on this call, so only the owner can repeat it. `arguments` is their
-    /// hash.
+    /// Agents may have acted on this call, so only the owner can repeat it. `arguments` is the hash
+    /// of the call's arguments.
     Delivered {
         call: String,
         arguments: Hash,

@@ -85,7 +85,7 @@ pub struct RunRecord {
     subjects: BTreeSet<String>,
     /// The calls for which the owner answered `fail`, without the retry counts in their ids.
     given_up: BTreeSet<String>,
-    /// The calls on which agents may have acted, by the same kind of id.
+    /// The calls on which agents may have acted, also keyed by id without retry counts.
     deliveries: BTreeMap<String, Delivery>,
     /// When each open batch was opened.
     opened: BTreeMap<Hash, TimeMs>,
@@ -307,9 +307,9 @@ impl RunRecord {
         !self.given_up.is_empty() && self.given_up.contains(&without_retries(call))
     }
 
-    /// Returns the outcome of an automatic retry of a delivered call, or `None` if the call may be
-    /// made. The retry gets the first outcome, unless that would claim the delivery of other
-    /// arguments.
+    /// Returns the outcome for an automatic retry of a call that was already delivered, or `None`
+    /// if the call may be made. A retry with the same arguments gets the first outcome. One with
+    /// other arguments fails, because those were never delivered.
     pub fn delivered_outcome(&self, call: &str, arguments: Hash) -> Option<Result<Value, Failure>> {
         let delivery = self.deliveries.get(&without_retries(call))?;
         if delivery.arguments == arguments
@@ -353,7 +353,8 @@ impl RunRecord {
         }
     }
 
-    /// A write counts from its intent on, because a crash can hide that it has happened.
+    /// Records a write as soon as its batch opens, because after a crash the journal may not show
+    /// whether it happened.
     fn begin_write(&mut self, batch: &Batch) {
         let Intent::Write {
             files, directories, ..
@@ -443,7 +444,7 @@ impl RunRecord {
         }
     }
 
-    /// The owner's retry of a step or a block allows its effects again.
+    /// Handles the owner's retry of a step or a block, which allows its effects to happen again.
     fn on_retry(&mut self, failure: String) {
         let step = without_retries(&failure);
         let is_inside = |call: &str| {

@@ -217,14 +217,14 @@ impl<'a> Cursor<'a> {
                 .error(format!("expected {expected}, but the {end} ends here"));
         };
 
-        let found = if name.is_empty() {
+        let token = if name.is_empty() {
             &rest[..first.len_utf8()]
         } else {
             name
         };
         let error = self
-            .ahead(found.len())
-            .error(format!("expected {expected}, but found `{}`", clip(found)));
+            .ahead(token.len())
+            .error(format!("expected {expected}, but found `{}`", clip(token)));
 
         if !name.is_empty() && UNITS.iter().any(|(unit, _)| *unit == name) {
             return error.help("write a unit directly after its number, such as 8MiB");

@@ -108,8 +108,8 @@ pub(crate) fn clip(text: &str) -> String {
     printable(text, QUOTED_CHARS_MAX)
 }
 
-/// Returns a help text: the known name that is most like `wrong`, or else the first few known
-/// names.
+/// Returns a help text that suggests the known name most similar to `wrong`, or else lists the
+/// first few known names.
 pub(crate) fn suggest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     const LISTED_MAX: usize = 16;
     let wrong = clip(wrong).to_lowercase();

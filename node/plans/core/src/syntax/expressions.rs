@@ -251,6 +251,7 @@ pub(super) fn action_name(name: Word) -> Parsed<Word> {
         .help(help))
 }
 
+/// Rejects a node that is nested more than [`DEPTH_MAX`] levels deep.
 pub(super) fn shallow(node: Node) -> Parsed<Node> {
     if node.depth > DEPTH_MAX {
         Err(too_deep(node.span))

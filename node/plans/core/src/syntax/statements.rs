@@ -106,8 +106,8 @@ impl Cursor<'_> {
         self.rest().is_empty() || self.rest().starts_with('}')
     }
 
-    /// No statement can be read as the continuation of another, so `;` is optional at the end of a
-    /// line.
+    /// Parses the end of a statement, and returns its comments. The `;` is optional at the end of a
+    /// line, because no statement can be read as the continuation of another.
     fn end_of_statement(&mut self) -> Parsed<Comments> {
         if self.eat(";") || self.is_on_new_line() || self.is_at_end_of_block() {
             return Ok(self.take_comments());

@@ -30,7 +30,8 @@ pub(super) const SETTINGS: [&str; 6] = [
 
 /// The precedence of `not`. A higher one binds more tightly.
 pub(super) const NOT_PRECEDENCE: u8 = 3;
-/// The binary operators with their precedences. A symbol comes before its prefixes.
+/// The binary operators with their precedences. A symbol comes before its prefixes, such as `<=`
+/// before `<`, because the parser takes the first match.
 pub(super) const OPERATORS: [(Operator, &str, u8); 13] = [
     (Operator::Default, "??", 0),
     (Operator::Or, "or", 1),
@@ -70,7 +71,8 @@ pub struct Plan {
     pub(crate) block: Block,
 }
 
-/// A range of bytes in the source. All spans are equal, so that trees can be compared.
+/// A range of bytes in the source. Any two spans compare as equal, so that comparing trees ignores
+/// positions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Span {
     pub(crate) start: usize,

@@ -9,7 +9,7 @@
 //! - It opens only regular files and directories. A named pipe would block, and opening a device
 //!   can have an effect.
 //! - It never writes to an existing file, so a write cannot change an outside file through a hard
-//!   link. A hard link can be read, because nothing tells it from the file's first name.
+//!   link. A hard link can be read, because it cannot be told apart from the original file.
 //!
 //! All methods block.
 
@@ -41,7 +41,7 @@ type Result<T> = std::result::Result<T, ConfinedError>;
 const FILE_MODE: u32 = 0o666;
 const DIRECTORY_MODE: u32 = 0o777;
 
-/// The choices in which the users of a [`ConfinedDir`] differ.
+/// Options of a [`ConfinedDir`].
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     /// If false, names that start with `.` are refused, and left out of listings.
@@ -127,7 +127,7 @@ impl ConfinedDir {
         })
     }
 
-    /// Closes the directories that it creates to other users.
+    /// Creates new directories with mode 0700, so that other users cannot access them.
     #[must_use]
     pub fn with_private_directories(self) -> Self {
         Self {
@@ -461,7 +461,7 @@ impl ConfinedDir {
                 .follow(FollowSymlinks::No)
                 .nonblock(true),
         )?;
-        if self.admit(name, file.metadata()?)?.is_dir() {
+        if self.check_metadata(name, file.metadata()?)?.is_dir() {
             Ok(Entry::Directory(Self {
                 dir: Dir::from_std_file(file.into_std()),
                 ..*self
@@ -473,10 +473,10 @@ impl ConfinedDir {
 
     /// Checks a name without opening it.
     fn inspect(&self, name: &OsStr) -> Result<Metadata> {
-        self.admit(name, self.dir.symlink_metadata(name)?)
+        self.check_metadata(name, self.dir.symlink_metadata(name)?)
     }
 
-    fn admit(&self, name: &OsStr, metadata: Metadata) -> Result<Metadata> {
+    fn check_metadata(&self, name: &OsStr, metadata: Metadata) -> Result<Metadata> {
         if metadata.is_symlink() {
             Err(ConfinedError::Symlink(name.into()))
         } else if !metadata.is_file() && !metadata.is_dir() {
@@ -516,7 +516,8 @@ impl ConfinedDir {
         Ok(written.inspect_err(|_| self.discard(name))?)
     }
 
-    /// Cleans up after a failed write, whose error is the useful one.
+    /// Removes the file of a failed write. Errors are ignored, because the caller reports the write
+    /// error.
     fn discard(&self, name: &OsStr) {
         let _ = self.dir.remove_file(name);
     }

@@ -33,7 +33,8 @@ enum Kind {
     Json,
     /// Like `Json`, but the file may be deleted or renamed.
     OptionalJson,
-    /// The owner edits the file, so only a cut within a line is certainly damage.
+    /// The owner edits the file by hand, so only truncation in the middle of a line is certainly
+    /// damage.
     Edited { may_be_deleted: bool },
 }
 
@@ -119,12 +120,12 @@ fn locate(path: &Path) -> Option<PathBuf> {
 /// Returns whether the owner keeps a file elsewhere, as with a mounted secret. It must then not be
 /// copied.
 fn is_external(path: &Path, copy: &Path) -> io::Result<bool> {
-    let Some(found) = if_present(path.symlink_metadata())? else {
+    let Some(metadata) = if_present(path.symlink_metadata())? else {
         return Ok(false);
     };
     // Compare directories, because overlayfs reports another device for files.
     let device = |file: &Path| file.with_file_name(".").metadata().map(|dir| dir.dev());
-    Ok(!found.is_file() || device(path)? != device(copy)?)
+    Ok(!metadata.is_file() || device(path)? != device(copy)?)
 }
 
 /// Stores the content that the file at `path` is about to get. Does nothing unless the file is

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::files::{Access, AtomicFile, directory_of, if_present};
 
-/// JSON files that have no copy, because deleting them is the way to reset them. Each has the
-/// effect of a reset.
+/// JSON files that have no spare copy, because deleting them is the way to reset them. Each comes
+/// with a description of what a reset does.
 const RESETTABLE: [(&str, &str); 3] = [
     ("machine.json", "the node now belongs to this machine"),
     ("attached/owner.token", "the node has a new owner token"),
@@ -112,8 +112,8 @@ pub fn replacements(dir: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
         let path = dir.join(&name);
         let copy = copy_path(dir, &name);
 
-        // A writer changes the copy first. In this order, the copy is therefore never older than
-        // the file.
+        // Read the file before its copy. A writer changes the copy first, so the copy is then never
+        // older than the file.
         let found = if_present(fs::read(&path))?;
         let Some(saved) = read_copy(&copy) else {
             continue;
@@ -186,7 +186,7 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
         }
     }
 
-    // The file is not restored, so its copy follows it.
+    // The file was not restored, so update the copy to match it.
     let updated = match found {
         // The owner must fix this file, and a copy of the damage would undo that.
         Some(found) if !is_well_formed(kind, &found) => Ok(()),
@@ -201,7 +201,7 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
     }))
 }
 
-/// Decides on a file whose content `found` differs from that of its copy.
+/// Returns whether a file is damaged, given that its content `found` differs from its copy `saved`.
 fn is_damaged(kind: Kind, found: Option<&[u8]>, saved: &[u8]) -> bool {
     match (kind, found) {
         (Kind::Exact | Kind::Key, _) | (Kind::Json, None) => true,

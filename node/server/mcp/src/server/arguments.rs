@@ -17,7 +17,7 @@ pub(super) fn coerce(arguments: JsonObject, schema: &Value) -> Result<Value, Too
     object(arguments, schema, "")
 }
 
-/// `prefix` is the object's place in the arguments, such as `files[0].`.
+/// Coerces the fields of one object. `prefix` is its path in the arguments, such as `files[0].`.
 fn object(fields: JsonObject, schema: &Value, prefix: &str) -> Result<Value, ToolError> {
     let mut coerced = JsonObject::new();
     for (name, value) in fields {
@@ -55,7 +55,7 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
     match (wanted, decoded(value, wanted)) {
         ("string", value @ Value::String(_)) | ("boolean", value @ Value::Bool(_)) => Ok(value),
         ("number", value @ Value::Number(_)) => Ok(value),
-        // JSON would write a small amount as 1e-6.
+        // Format a float without an exponent. JSON would write a small amount as 1e-6.
         ("string", Value::Number(number)) if number.is_f64() => {
             Ok(number.as_f64().map(|float| float.to_string()).into())
         }

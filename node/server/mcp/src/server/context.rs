@@ -52,18 +52,18 @@ impl Context {
         // Over HTTP, a lost connection can look like a cancellation. A client with an idempotency
         // key will ask again.
         let is_owned = request.request_id.is_none() || self.node.machine().is_some();
-        let begun: CallRow = self.node.call(routes::START_CALL.with(&request)).await?;
+        let started: CallRow = self.node.call(routes::START_CALL.with(&request)).await?;
         self.task.get_or_init(|| Watched {
-            id: begun.id,
+            id: started.id,
             is_owned,
         });
-        Ok(begun)
+        Ok(started)
     }
 
     /// Submits a call and waits for it. If waiting fails, the result still has the task's ID.
     pub(super) async fn complete(&self, request: CallRequest) -> Result<CallRow, ToolError> {
-        let begun = self.submit(request).await?;
-        Ok(self.wait(begun.id).await.unwrap_or(begun))
+        let started = self.submit(request).await?;
+        Ok(self.wait(started.id).await.unwrap_or(started))
     }
 
     /// Returns a call's state when it has ended, or after [`WAIT`].

@@ -59,8 +59,8 @@ impl Directories {
         let first = self.allowed.first().ok_or_else(none)?;
         let real = resolve(&first.join(path));
 
-        // The innermost root, so that the user can allow a hidden directory inside another allowed
-        // one.
+        // Choose the innermost allowed root, so that the user can allow a hidden directory inside
+        // another allowed one.
         let roots = self
             .allowed
             .iter()

@@ -3,7 +3,7 @@
 //!
 //! Since MCP 2026-07-28, a client cancels a call by closing its connection. Older clients send a
 //! notification in another request, and number their requests from 0. They therefore get a session
-//! ID, which only tells their calls apart.
+//! ID, whose only purpose is to distinguish the calls of different clients.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ pub(crate) async fn serve_http(
         calls.cancel(key);
     }
     let key = call_key(&head.headers, &message["id"]);
-    let is_first = message["method"] == "initialize";
+    let is_initialize = message["method"] == "initialize";
     drop(message);
 
     let config = StreamableHttpServerConfig::default()
@@ -74,7 +74,7 @@ pub(crate) async fn serve_http(
         .await
         .into_response();
 
-    if is_first && let Some(session) = new_session() {
+    if is_initialize && let Some(session) = new_session() {
         response.headers_mut().insert(SESSION_HEADER, session);
     }
     response

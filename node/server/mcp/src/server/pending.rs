@@ -9,8 +9,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::ToolError;
 
-/// Maximum number of concurrent tool calls. It exceeds the node's share for all tokens, so one
-/// token cannot use it up.
+/// Maximum number of concurrent tool calls. It is above the node's own request limit for tokens, so
+/// one token cannot use it up.
 const CALLS_MAX: u32 = 1_024;
 
 /// Limits the number of concurrent calls, and lets one HTTP request cancel the call of another.

@@ -18,7 +18,8 @@ use crate::error::ToolError;
 /// Maximum number of agents returned. The list is limited because each row uses up some of the
 /// model's input tokens.
 const AGENTS_SHOWN: usize = 50;
-/// The same for a search by words, whose rows include input schemas.
+/// Maximum number of results of a search by words. It is lower, because these rows include input
+/// schemas.
 const MATCHES_SHOWN: usize = 10;
 const MACHINES_SHOWN: usize = 100;
 

@@ -115,7 +115,7 @@ impl Run {
             bytes: 0,
             paths: 0,
         };
-        // Refuse before anything is paid.
+        // Check the output directory now, before the call costs anything.
         if let Some(out) = &self.out {
             input.directories.confine_directory(out.as_ref())?;
         }

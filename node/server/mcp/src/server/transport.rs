@@ -82,8 +82,8 @@ impl Stdio {
         })
     }
 
-    /// Returns the next line, or `None` at the end of the input. Of an oversized line, only enough
-    /// is kept to see that.
+    /// Returns the next line, or `None` at the end of the input. An oversized line is truncated,
+    /// but stays longer than the limit so that the caller can detect it.
     async fn read_line(&mut self) -> Option<Vec<u8>> {
         while !self.line.ends_with(b"\n") {
             self.line.truncate(MESSAGE_BYTES_MAX + 1);

@@ -25,7 +25,8 @@ pub(super) fn render(client: &ApiClient) -> Html {
         .into_iter()
         .map(|(title, body)| match body {
             Ok(body) => panel(title, &body),
-            // The page must also report a network that has a fault. An error may name an address.
+            // Render the page even if the network has a fault. Do not show the error, because it
+            // may contain an address.
             Err(_) => panel(title, &hint("This node cannot read this at the moment.")),
         })
         .collect()

@@ -168,8 +168,8 @@ fn has_free_fallback(
     Ok(is_nested && own.any(|row| row.is_present && query.matches(row.name, row.skill)))
 }
 
-/// Explains a refused task. An agent's owner changes its limit in another way than a spending
-/// token's.
+/// Converts a refused task to an API error. For a nested call, the advice names the agent's
+/// spending limit instead of the token's.
 fn refusal(error: TaskError, is_nested: bool) -> ApiError {
     let advice =
         "its owner sets the limit with `mesh30k agent attach --spend FTNS`, or `spend=` in Python";

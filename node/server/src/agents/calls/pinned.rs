@@ -77,7 +77,7 @@ async fn submit(
     }: AgentCall,
 ) -> Result<Task, ApiError> {
     let roster = state.ledger().reader().roster();
-    // Without the owner, a namesake on this node would be preferred.
+    // Name the owner. Otherwise an agent with the same name on this node would be preferred.
     let owner = name
         .owner
         .or_else(|| Some(roster.nodes.get(&host?)?.record.account));

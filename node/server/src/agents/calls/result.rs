@@ -131,8 +131,8 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     }))
 }
 
-/// Refuses an output that no call produces. A token can also name its other tasks, whose outputs
-/// may have gigabytes.
+/// Refuses an output that is larger than any call can produce. A token could otherwise use this
+/// route to load the output of one of its other tasks, which may have gigabytes.
 fn check_readable(archive_bytes: u64) -> Result<(), ApiError> {
     if archive_bytes > ARCHIVE_BYTES_MAX {
         return Err(ApiError::conflict(format!(
@@ -150,11 +150,11 @@ fn failed(status: &TaskStatus, failure_code: FailureCode, reason: &str) -> CallS
     }
 }
 
-/// Reads an archive that has passed [`check_readable`]. The files that it omits are named at the
-/// end of stderr.
+/// Reads an archive that has passed [`check_readable`]. Appends a line to stderr for each group of
+/// files that the archive omits.
 fn read_archive(mut archive: impl Read) -> io::Result<Archive> {
     let index = OutputIndex::read(&mut archive)?;
-    let mut next = |length: u64| {
+    let mut read_bytes = |length: u64| {
         let mut bytes = Vec::new();
         archive
             .by_ref()
@@ -162,15 +162,15 @@ fn read_archive(mut archive: impl Read) -> io::Result<Archive> {
             .read_to_end(&mut bytes)
             .map(|_| bytes)
     };
-    let stdout = next(index.stdout_bytes)?;
-    let mut stderr = next(index.stderr_bytes)?;
+    let stdout = read_bytes(index.stdout_bytes)?;
+    let mut stderr = read_bytes(index.stderr_bytes)?;
     for (omission, paths) in &index.omitted {
         stderr.extend(format!("mesh30k: {paths}: {omission}\n").bytes());
     }
     let files = index
         .files
         .into_iter()
-        .map(|(path, length)| Ok((path, Content::new(next(length)?))));
+        .map(|(path, length)| Ok((path, Content::new(read_bytes(length)?))));
     Ok((
         index.exit,
         [stdout, stderr],

@@ -170,11 +170,11 @@ pub(super) fn task_id(token: TokenId, request_id: Option<&str>) -> Result<Hash, 
 /// Returns the balance of the node's account.
 pub(super) fn balance(state: &ApiState) -> Result<Uftns, ApiError> {
     let account = state.member()?.tasks.account();
-    let held = state
+    let record = state
         .ledger()
         .reader()
         .read(|state| query::account(state, &account));
-    Ok(held
+    Ok(record
         .map_err(|error| ApiError::internal(&error))?
         .unwrap_or_default()
         .balance)
@@ -202,9 +202,9 @@ fn program_cost_max(state: &ApiState, caller: Caller) -> Result<Uftns, ApiError>
         Payer::NodeAccount => None,
         Payer::Token(token) => state.tokens().row(token),
     };
-    let left = row.map_or(0, |row| row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
+    let remaining = row.map_or(0, |row| row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
     let fees = state.member()?.tasks.token_charge(Uftns::ZERO);
-    Ok(Uftns(left.min(balance(state)?.0).saturating_sub(fees.0)).min(PROGRAM_COST_MAX))
+    Ok(Uftns(remaining.min(balance(state)?.0).saturating_sub(fees.0)).min(PROGRAM_COST_MAX))
 }
 
 /// Returns the most that an agent may charge for one call, given its advertised price.

@@ -65,7 +65,7 @@ pub(super) async fn report(
         return Err(ApiError::bad_request(detail));
     }
 
-    // Programs read the system clock.
+    // Programs report times on the system clock. Convert them to the node clock.
     let ahead_us = system_ahead_us();
     for report in &mut reports {
         report.started_us = report

@@ -55,8 +55,8 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 pub(crate) struct Limits {
     connections_max: u32,
     /// Time within which an idle connection must send the complete headers of a request.
-    /// `ApiClient` reuses a connection for 15 s, so this does not close one that holds its request,
-    /// even after a suspension of 45 s.
+    /// `ApiClient` reuses a connection for up to 15 s, so this leaves 45 s for a client that is
+    /// suspended before it sends its request.
     idle: Duration,
     /// Time for which a client may stop sending a request body or reading a response.
     stall: Duration,
@@ -80,14 +80,14 @@ impl Limits {
 
     /// Returns the limits of a port that is open to the internet, and serves only small files.
     pub(super) fn of_public_port() -> Self {
-        let patience = Duration::from_secs(20);
+        let time_limit = Duration::from_secs(20);
         let connections_max =
             (Self::of_process().connections_max / 4).clamp(1, PUBLIC_CONNECTIONS_MAX);
         Self {
             connections_max,
-            idle: patience,
-            stall: patience,
-            transfer_stall: patience,
+            idle: time_limit,
+            stall: time_limit,
+            transfer_stall: time_limit,
         }
     }
 
@@ -135,10 +135,14 @@ pub(super) async fn serve_admitted(
 
     let accept = async {
         loop {
-            let Ok((stream, client)) = listener.accept().await else {
-                evictable.evict_oldest();
-                sleep(ACCEPT_RETRY).await;
-                continue;
+            let (stream, client) = match listener.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::debug!(%error, "failed to accept an HTTP connection");
+                    evictable.evict_oldest();
+                    sleep(ACCEPT_RETRY).await;
+                    continue;
+                }
             };
             if !admit(client.ip()) {
                 count_drop();
@@ -184,7 +188,8 @@ pub(super) async fn serve_admitted(
     drop(slots.acquire_many(limits.connections_max).await);
 }
 
-/// Serves one connection that has no listener. Its source must limit the number of those.
+/// Serves one connection that does not come from a listener. The caller must limit the number of
+/// such connections.
 pub(crate) async fn serve_stream(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     app: Router,
@@ -223,8 +228,8 @@ async fn serve_one(
         let connection = Arc::clone(&connection);
         async move {
             let mut response = response.await?;
-            // Hyper may close such a connection without saying so, and the client's next request
-            // would then fail.
+            // If the request body is unread, hyper may close the connection without notice, and the
+            // client's next request would fail. Announce the close.
             if connection.has_unread_body.load(Ordering::Relaxed) {
                 response
                     .headers_mut()

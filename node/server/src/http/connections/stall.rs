@@ -30,7 +30,11 @@ impl<T> StallTimeout<T> {
         }
     }
 
-    fn watch<R>(&mut self, context: &mut Context<'_>, progress: Poll<R>) -> Poll<io::Result<R>> {
+    fn enforce_timeout<R>(
+        &mut self,
+        context: &mut Context<'_>,
+        progress: Poll<R>,
+    ) -> Poll<io::Result<R>> {
         if let Poll::Ready(result) = progress {
             self.timer = None;
             return Poll::Ready(Ok(result));
@@ -61,10 +65,11 @@ impl HttpBody for StallTimeout<Incoming> {
                 .has_unread_body
                 .store(false, Ordering::Relaxed);
         }
-        self.watch(context, progress).map(|result| match result {
-            Ok(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
-            Err(stalled) => Some(Err(stalled)),
-        })
+        self.enforce_timeout(context, progress)
+            .map(|result| match result {
+                Ok(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
+                Err(stalled) => Some(Err(stalled)),
+            })
     }
 
     fn is_end_stream(&self) -> bool {
@@ -103,7 +108,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let progress = Pin::new(&mut self.inner).poll_write_vectored(context, slices);
-        self.watch(context, progress).map(|result| result?)
+        self.enforce_timeout(context, progress)
+            .map(|result| result?)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -35,7 +35,7 @@ impl EarningsCache {
         let Some(node) = node else { return Ok(None) };
         let ledger = ledger.clone();
         let mut tally = Arc::clone(&self.0).lock_owned().await;
-        // All callers need the lock.
+        // Skip the gate. Waiting there while holding the lock would block every other caller.
         let summed = gate::exempt(blocking(move || sum(&ledger, node, &mut tally, budget)));
         summed.await?.map_err(|error| ApiError::internal(&error))
     }

@@ -62,7 +62,7 @@ impl Tally {
             };
             self.heights.end += 1;
             self.until = block.time;
-            budget = budget.saturating_sub(self.count(&block));
+            budget = budget.saturating_sub(self.add_block(&block));
         }
 
         while budget > 0 && !self.has_beginning {
@@ -71,7 +71,7 @@ impl Tally {
                 Some(block) => {
                     self.heights.start = before;
                     self.since = block.time;
-                    budget = budget.saturating_sub(self.count(&block));
+                    budget = budget.saturating_sub(self.add_block(&block));
                 }
                 None => self.has_beginning = true,
             }
@@ -110,7 +110,7 @@ impl Tally {
     }
 
     /// Adds a block to the totals. Returns the amount of scan budget used.
-    fn count(&mut self, block: &BlockPay) -> usize {
+    fn add_block(&mut self, block: &BlockPay) -> usize {
         let hour = hour_of(block.time);
         for (agent, work) in &block.work {
             for sum in [

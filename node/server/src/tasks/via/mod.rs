@@ -4,8 +4,9 @@
 //! owner --> /v1/via/MEMBER/v1/tasks/... ==tunnel==> the member's router, as `Caller::Member`
 //! ```
 //!
-//! A tunnel carries one request. No header crosses it except the content type. So the owner token
-//! stays at home, and the sender can neither choose who it is nor pass for a local client.
+//! A tunnel carries one request, and no header except the content type. The owner token therefore
+//! never leaves its node, and the sender can neither choose its identity nor pose as a local
+//! client.
 
 mod body;
 
@@ -37,11 +38,10 @@ use crate::http::problem::ApiError;
 use crate::routes::Routes;
 use crate::state::ApiState;
 
-/// How long a request waits for a place in the budget of tunnels. It is shorter than the client's
-/// timeout.
+/// How long a request waits for a free tunnel slot. It is shorter than the client's timeout.
 const BUSY_WAIT: Duration = Duration::from_secs(15);
-/// How long it waits for a connection, which a node that has just started or woken up does not have
-/// yet.
+/// How long a request waits for a connection to the member. A node that has just started or woken
+/// up has none yet.
 const OFFLINE_WAIT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

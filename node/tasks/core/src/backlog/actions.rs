@@ -8,23 +8,23 @@ use super::window::Head;
 use super::{Action, Backlog, Class, Demand, HostLoad, Hosts, REFRESH_MS, Reservation, Turn};
 use crate::schedule::{CandidateId, DISPLACE_AFTER_MS};
 
-/// Maximum number of tasks that the backlog has started and that have not ended, and of the paid
-/// ones among them.
+/// Maximum number of tasks that the backlog has started and that have not ended.
 const DRIVERS_MAX: usize = 8_192;
+/// Maximum number of paid tasks among [`DRIVERS_MAX`].
 pub(super) const PAID_DRIVERS_MAX: usize = 256;
 /// Maximum number of probes that wait for a host.
 pub(super) const PROBES_MAX: usize = 32;
 /// Maximum number of a demand's tasks that one host has granted but not started. Without it, a host
 /// that builds an environment or refuses every run would empty the backlog.
 pub(super) const STARTING_MAX: usize = 16;
-/// The other hosts are asked this much later than a best host that seems to have room.
+/// If the best host seems to have room, reservations on the other hosts are delayed by this much.
 pub(super) const HEAD_START_MS: u64 = 200;
-/// A class is parked for the first time, plus the second for each other parked class. This bounds
-/// the rate of surveys.
+/// A class is parked for `PARK_MS`, plus [`PARK_MS_PER_CLASS`] for each other parked class. This
+/// bounds the rate of surveys.
 const PARK_MS: u64 = 2_000;
 const PARK_MS_PER_CLASS: u64 = 250;
-/// Drivers change a probation without telling the backlog, so a withheld host is checked at this
-/// interval.
+/// Polling interval while a probation excludes a host. Drivers update the probation without
+/// notifying the backlog.
 const PROBATION_CHECK_MS: u64 = 250;
 
 impl Backlog {
@@ -53,7 +53,7 @@ impl Backlog {
             actions.extend(
                 window
                     .iter()
-                    .filter_map(|head| self.survey_if_due(*head, now)),
+                    .filter_map(|head| self.begin_survey_if_due(*head, now)),
             );
             if let Some(&oldest) = window.first() {
                 actions.extend(self.reserve_ahead(oldest, now));
@@ -96,8 +96,8 @@ impl Backlog {
             .min()
     }
 
-    /// Returns each person's oldest classes. The person with the fewest paid tasks is first, and so
-    /// gets the next one.
+    /// Returns each person's oldest classes. The person with the fewest paid tasks running comes
+    /// first, and so gets the next free driver.
     fn window(&self) -> Vec<Head> {
         if self.drivers.len() >= DRIVERS_MAX {
             return Vec::new();
@@ -109,14 +109,14 @@ impl Backlog {
         window
     }
 
-    fn survey_if_due(&mut self, (sequence, class): Head, now: TimeMs) -> Option<Action> {
+    fn begin_survey_if_due(&mut self, (sequence, class): Head, now: TimeMs) -> Option<Action> {
         if self.hosts(class) == Some(&Hosts::Paid) && !self.has_paid_driver() {
             return None;
         }
         let state = self.classes.get_mut(&class)?;
         let due = state.survey_due.take_if(|due| *due <= now)?;
-        // Tasks keep starting during a routine survey, but not on what was known before a long
-        // pause.
+        // Tasks keep starting during a routine survey. If the survey is long overdue, the host list
+        // is stale, so the class waits for the new one.
         let is_routine =
             matches!(state.hosts, Some(Hosts::Free { .. })) && now.since_ms(due) <= REFRESH_MS;
         if !is_routine {
@@ -129,7 +129,8 @@ impl Backlog {
         })
     }
 
-    /// Assumes the grant of a lone task's best host, if that has just reported to be idle.
+    /// Optimistically treats a lone task's reservation as granted, if its best host has just
+    /// reported that it is idle. This saves a round trip.
     fn reserve_ahead(&mut self, (sequence, class): Head, now: TimeMs) -> Option<Action> {
         let hosts = self.classes.get(&class)?.hosts.as_ref()?;
         self.lone_task.take_if(|lone| *lone == sequence)?;
@@ -162,6 +163,7 @@ impl Backlog {
         })
     }
 
+    /// Returns the first class in the window whose oldest task can start now, and why it can.
     fn next_turn(&self, window: &[Head], now: TimeMs) -> Option<(Head, Turn)> {
         // While a class waits for its survey, no younger class may take a grant of the same demand.
         let mut undecided = BTreeSet::new();
@@ -193,7 +195,7 @@ impl Backlog {
         })
     }
 
-    /// Lets a task use a reservation that was not granted, on a host that will make room for it.
+    /// Starts a task without a grant, on a host that will preempt a less important job for it.
     fn displacing_turn(&mut self, window: &[Head], now: TimeMs) -> Option<(Head, Turn)> {
         let (head, (_, on, reservation)) = window.iter().find_map(|head| {
             let due = self.displacements(*head).find(|(due, ..)| *due <= now)?;
@@ -208,8 +210,9 @@ impl Backlog {
         Some((head, Turn::Granted { on, reservation }))
     }
 
-    /// Returns the hosts that would make room for a class, each with the time until which a free
-    /// host may still grant a slot, and with its reservation.
+    /// Returns the hosts that would preempt a job for a class, as (earliest start, host,
+    /// reservation id). Until the earliest start, a host with a free slot may still grant a
+    /// reservation.
     fn displacements(&self, head: Head) -> impl Iterator<Item = (TimeMs, CandidateId, u64)> {
         let (_, class) = head;
         let (hosts, wait_ms) = match self.hosts(class) {
@@ -289,7 +292,8 @@ impl Backlog {
         Action::Start { sequence, turn }
     }
 
-    /// A task that no host will ever run fails at once, so it needs no limit.
+    /// Returns whether a class may start a probe. A task that no host will ever run fails at once,
+    /// so it is exempt from the limits.
     fn may_probe(&self, class: Class) -> bool {
         self.hosts(class) == Some(&Hosts::None { is_final: true })
             || self.probes.len() < PROBES_MAX
@@ -319,14 +323,14 @@ impl Backlog {
         // Keep the reservations of a demand that still waits for a survey, because it may need
         // them.
         self.reservations.retain(|&(demand, on), reservation| {
-            let is_kept = wanted.contains_key(&(demand, on)) || undecided.contains(&demand);
-            if !is_kept {
+            let is_needed = wanted.contains_key(&(demand, on)) || undecided.contains(&demand);
+            if !is_needed {
                 actions.push(Action::Release {
                     reservation: reservation.id,
                     on,
                 });
             }
-            is_kept
+            is_needed
         });
 
         for ((demand, on), (sequence, class)) in wanted {

@@ -1,4 +1,4 @@
-//! Which tasks wait together, and on which hosts.
+//! Groups waiting tasks into demands and classes, and ranks the hosts for a class.
 
 use std::iter::repeat_n;
 
@@ -37,7 +37,7 @@ pub struct Class {
 /// Where the tasks of a class can run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hosts {
-    /// All hosts work for free. `ranked` begins with the best, and `load` is what that reported.
+    /// All hosts work for free. `ranked` begins with the best host, and `load` is that host's load.
     Free {
         ranked: Vec<CandidateId>,
         load: HostLoad,
@@ -183,9 +183,10 @@ impl Hosts {
             .iter()
             .copied()
             .find(|on| on.host == submission.requester && scheduler.free_slots(*on) > 0);
-        let best = idle_own
-            .filter(|_| is_named_call)
-            .unwrap_or(best.candidate.id);
+        let best = match idle_own {
+            Some(own) if is_named_call => own,
+            _ => best.candidate.id,
+        };
         let others = ready.into_iter().filter(|on| *on != best);
         let ranked: Vec<_> = [best].into_iter().chain(others).collect();
 

@@ -44,7 +44,8 @@ use crate::schedule::CandidateId;
 pub use crate::schedule::probation::ProbationHandle;
 use crate::users::person::Person;
 
-/// The time until a class's next survey is a share of its age, within these bounds.
+/// The interval between a class's surveys is its age divided by [`SURVEY_AGE_DIVISOR`], clamped to
+/// these bounds.
 const SURVEY_MS_MIN: u64 = 1_000;
 const SURVEY_MS_MAX: u64 = 30_000;
 const SURVEY_AGE_DIVISOR: u64 = 4;
@@ -121,7 +122,8 @@ pub struct Backlog {
     next_reservation: u64,
     /// The lone task, until its first survey has answered or another task arrives.
     lone_task: Option<u64>,
-    /// When each demand in the window stops waiting for its best host alone.
+    /// For each demand in the window, when its best host's head start ends and it queues on all
+    /// hosts.
     head_starts: BTreeMap<Demand, TimeMs>,
     drivers: BTreeMap<u64, (Class, Turn)>,
     /// The tasks that have used a grant, but have not been seen to run.
@@ -129,7 +131,7 @@ pub struct Backlog {
     probes: BTreeMap<u64, Demand>,
     paid_drivers: BTreeMap<Person, usize>,
     probations: Probations,
-    /// When to look again at the hosts that a probation withholds.
+    /// When to check again whether a probation still excludes a host.
     probation_check: Option<TimeMs>,
 }
 
@@ -142,7 +144,8 @@ struct ClassState {
     /// `None` during a survey.
     survey_due: Option<TimeMs>,
     hostless_since: Option<TimeMs>,
-    /// The tasks that have started, and that the others wait for. Only a restart leads to several.
+    /// Started tasks that block the class until their parts are placed. There is at most one,
+    /// except after a restart.
     held_by: BTreeSet<u64>,
     parked_until: Option<TimeMs>,
 }
@@ -201,8 +204,10 @@ impl Backlog {
             .classes
             .get(&class)
             .is_some_and(|state| state.held_by.contains(&sequence));
-        let probation = self.probations.get(class).filter(|_| !has_several_parts)?;
-        Some(probation.for_task(sequence))
+        if has_several_parts {
+            return None;
+        }
+        Some(self.probations.get(class)?.for_task(sequence))
     }
 
     /// Removes a task if it is waiting.
@@ -248,8 +253,8 @@ impl Backlog {
         let delay_ms = (age_ms / SURVEY_AGE_DIVISOR).clamp(SURVEY_MS_MIN, SURVEY_MS_MAX);
         state.survey_due = Some(now.plus_ms(delay_ms));
 
-        // Refusals replace the hosts of the last survey, so if those are still there, one has kept
-        // a reservation.
+        // `on_refused` removes each host that refuses. If the previous list is still `Free`, at
+        // least one host has not refused its reservation, so the class has a host.
         if let Some(Hosts::Free { .. }) = state.hosts.replace(hosts) {
             self.on_host_found(class);
         }
@@ -272,11 +277,11 @@ impl Backlog {
     /// Records that a host has refused a reservation or is unreachable. The class omits it until
     /// its next survey.
     pub fn on_refused(&mut self, reservation: u64, is_final: bool, now: TimeMs) {
-        let found = self
+        let refused = self
             .reservations
             .iter()
             .find(|(_, it)| it.id == reservation);
-        let Some((&(demand, on), &Reservation { class, .. })) = found else {
+        let Some((&(demand, on), &Reservation { class, .. })) = refused else {
             return;
         };
         self.reservations.remove(&(demand, on));
@@ -348,8 +353,8 @@ impl Backlog {
         self.probations.join(class, now);
     }
 
-    /// A host that has come back may also suit the parked classes of the same demand, which must
-    /// keep their order.
+    /// Notes that a class without a host has found one. The host may also suit the parked classes
+    /// of the same demand, so they are unparked to preserve the order of submission.
     fn on_host_found(&mut self, class: Class) {
         if self
             .classes

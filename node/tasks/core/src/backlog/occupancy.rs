@@ -12,7 +12,7 @@ use crate::spec::{PartSpec, Program, TaskOptions, TaskSpec};
 
 /// Maximum number of unfinished tasks that use the backlog.
 const QUEUED_MAX: u64 = 100_000;
-/// The same for each other kind, whose tasks all have a driver.
+/// Maximum number of unfinished tasks of each other kind. Each of these tasks has a driver.
 const UNQUEUED_MAX: u64 = 1_024;
 /// Maximum estimated memory of the tasks of one kind.
 const MIB_MAX: u64 = 1_024;
@@ -33,8 +33,8 @@ const ALL_TOKENS_QUARTERS: u64 = 3;
 pub enum TaskKind {
     /// The task waits in the backlog.
     Queued,
-    /// A nested or at-most-once call starts at once. Its caller may hold the slot that the backlog
-    /// waits for. So does a group, which queues on all of its hosts.
+    /// The task starts at once. A nested or at-most-once call does so because its caller may hold
+    /// the slot that it would wait for. A group does so because it queues on all of its hosts.
     Immediate,
     /// The task waits for cleaner power, and then starts at once in order to meet its deadline.
     Deferred,

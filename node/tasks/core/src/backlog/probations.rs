@@ -18,7 +18,7 @@ const IDLE_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Probations {
     active: BTreeMap<Class, ProbationHandle>,
-    /// Newest first, each with the time at which it was first seen without a task.
+    /// Probations without a task, newest first, each with the time at which it was first seen idle.
     idle: VecDeque<(Class, ProbationHandle, Option<TimeMs>)>,
 }
 

@@ -12,7 +12,7 @@ pub(super) const DEMANDS_MAX: usize = 16;
 /// Maximum number of one demand's classes in the window.
 const CLASSES_MAX: usize = 4;
 
-/// A class, after the sequence number of its oldest task.
+/// The head of a class's queue: the sequence number of its oldest task, and the class.
 pub(super) type Head = (u64, Class);
 
 /// The classes that are neither held nor parked, indexed by their oldest task.

@@ -50,7 +50,7 @@ impl Grid {
 
         let profile = self.profile(read_hour);
         let usual = move |hour: u64| profile.get(hour_of_day(hour)).copied().flatten();
-        let usual_when_read = usual(read_hour).unwrap_or(self.mg_per_kwh);
+        let usual_at_reading = usual(read_hour).unwrap_or(self.mg_per_kwh);
         let kept_ppm = successors(Some(PPM), |ppm| Some(share(*ppm, ANOMALY_KEPT_PPM)));
         let hours = (read_hour..=u64::MAX)
             .zip(kept_ppm)
@@ -70,7 +70,7 @@ impl Grid {
 
             // Add what is left of the anomaly, which is the last reading minus its usual value.
             let raised = usual(hour)?.saturating_add(share(self.mg_per_kwh, kept_ppm));
-            Some(raised.saturating_sub(share(usual_when_read, kept_ppm)))
+            Some(raised.saturating_sub(share(usual_at_reading, kept_ppm)))
         })
     }
 

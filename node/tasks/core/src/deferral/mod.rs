@@ -22,8 +22,8 @@ const WAIT_HOURS_MAX: u64 = 24;
 const RUN_HOURS_MAX: u64 = 7 * 24;
 /// A task begins to wait only if it expects to save more than this share of its emissions.
 const BEGIN_GAIN_PPM: u64 = 20_000;
-/// It keeps waiting while it expects to save more than this. Otherwise it would always start before
-/// the cleanest hour.
+/// A task that is already waiting continues while it expects to save more than this share. With the
+/// higher threshold, it would always start before the cleanest hour.
 const CONTINUE_GAIN_PPM: u64 = 1_000;
 /// Tasks that wait leave the cleanest hosts idle, and later overflow to dirtier grids. A gain must
 /// therefore also exceed the difference between the grids, up to this value.

@@ -10,8 +10,8 @@ use super::{Grid, Terms, Wait, decide};
 const DECIDE_EVERY_MS: u64 = 600_000;
 /// Time between two surveys while a waiting task has no hosts.
 const OUTAGE_RETRY_MS: u64 = 30_000;
-/// A node that has just started knows no hosts and has no grid reading. It waits this often and
-/// this long to get them.
+/// A node that has just started knows no hosts and has no grid reading. It surveys again up to this
+/// many times, [`WARM_UP_RETRY_MS`] apart.
 const WARM_UP_TRIES: u32 = 10;
 const WARM_UP_RETRY_MS: u64 = 1_000;
 

@@ -14,15 +14,15 @@ const ACTIVE_MAX: usize = 256;
 const PRIVATE_ACTIVE_MAX: usize = 8_192;
 /// Maximum number of waiting parts that are considered when the first ones cannot be placed.
 pub(super) const LOOKAHEAD: usize = 16;
-/// After a restart, a part waits this long for its host. It waits longer if a second run may do
-/// harm, or if the first is paid.
+/// After a restart, a part waits this long for the host of its earlier run.
 const RETURN_MS: u64 = 5_000;
+/// Replaces [`RETURN_MS`] if the program is not idempotent, or the earlier run is already charged.
 pub(super) const UNREPEATABLE_RETURN_MS: u64 = 60_000;
 /// A part is not moved before it has waited for this long, because the move itself takes time.
 const MOVE_AFTER_MS: u64 = 50;
 /// A part that waits although its host seems to have a free slot is moved after this time.
 const SETUP_WAIT_MS: u64 = 5_000;
-/// The longest time that a job takes to give way: its grace period, and a margin.
+/// The longest time that a preempted job takes to stop: its grace period plus a margin.
 const GIVING_WAY_MS: u64 = 70_000;
 
 impl Slot {
@@ -31,7 +31,7 @@ impl Slot {
         match self {
             Self::Unreserved => MOVE_AFTER_MS,
             Self::Granted => SETUP_WAIT_MS,
-            // Its victim is stopping already, and a move could displace a second one.
+            // The preempted job is already stopping, and a move could preempt a second one.
             Self::Displacing => GIVING_WAY_MS,
         }
     }
@@ -122,8 +122,9 @@ impl Dispatcher<'_> {
         *peak = self.scheduler.placed(on).max(*peak);
     }
 
-    /// A host that takes no new work still reports its runs, so a free run needs no offer. The
-    /// first survey only tells whether there are other hosts.
+    /// Resumes a free run from before a restart. It needs no offer, because even a host that takes
+    /// no new work reports its runs. It waits for the first survey only to learn whether there are
+    /// other hosts.
     fn resume_free_run(&self, record: &TaskRecord) -> Option<(u32, Action)> {
         self.coverage.as_ref()?;
         self.returning.iter().find_map(|&(part, on)| {
@@ -131,8 +132,8 @@ impl Dispatcher<'_> {
         })
     }
 
-    /// Any other part goes back to its host once that makes an offer. The host may have finished it
-    /// in the meantime.
+    /// Sends a paid part from before a restart back to its host, once that host makes an offer. The
+    /// host may have finished it in the meantime. If the host stays away, the run is abandoned.
     fn return_to_host(
         &self,
         record: &TaskRecord,
@@ -142,7 +143,7 @@ impl Dispatcher<'_> {
         self.returning
             .iter()
             .find_map(|(part, on)| match self.placement_on(*part, *on, now) {
-                // Only a hedge gives a paid part two runs, and their race goes on.
+                // A paid part has two runs only if it was hedged, so resume this one as the hedge.
                 Some(placement) if self.attempt_count(*part) > 0 => {
                     Some((*part, Action::Hedge(placement)))
                 }
@@ -166,6 +167,7 @@ impl Dispatcher<'_> {
         !self.is_survey_partial() && now.since_ms(self.started) > wait_ms
     }
 
+    /// Starts a withdrawn part on the host that was chosen for it.
     fn finish_move(&self, record: &TaskRecord, now: TimeMs) -> Option<(u32, Action)> {
         let is_ready = |part: u32| self.heard_count(part) == 0 && record.waiting().contains(&part);
         let mut ready = self.moving.iter().filter(|(part, _)| is_ready(**part));
@@ -209,6 +211,7 @@ impl Dispatcher<'_> {
         })
     }
 
+    /// Withdraws a queued part from its host, so that it can move to a host with a free slot.
     fn withdraw(&mut self, now: TimeMs) -> Option<(u32, Action)> {
         let ready = self.scheduler.ready(now);
         let mut idle = ready.into_iter().filter(|on| self.free_slots(*on) > 0);
@@ -247,8 +250,8 @@ impl Dispatcher<'_> {
             .count();
         let is_behind_others = self.scheduler.excess(from) as usize > leaving;
 
-        // A host that is still building the environment looks idle, so a part may have been moved
-        // there in vain.
+        // A host that is still building the environment looks idle. So a part may move again if its
+        // current host has never delivered a result.
         let may_move = !attempt.was_moved || !self.scheduler.has_delivered(from);
         let is_held_up = may_move && waited_ms >= SETUP_WAIT_MS && self.scheduler.has_delivered(to);
 
@@ -312,7 +315,8 @@ impl Dispatcher<'_> {
         })
     }
 
-    /// Attempts on silent hosts do not count.
+    /// Returns whether a part has exactly one attempt and is not being moved. Attempts on silent
+    /// hosts do not count.
     fn has_single_attempt(&self, part: u32) -> bool {
         self.heard_count(part) == 1 && !self.moving.contains_key(&part)
     }

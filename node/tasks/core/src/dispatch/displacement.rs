@@ -1,7 +1,7 @@
 //! Chooses the host on which a part displaces a less important job.
 //!
-//! A host makes room for every order that waits there. So the dispatcher sends such a host a part
-//! only if no other has a free slot, and never one in advance.
+//! A host preempts a job for every order that waits there. So the dispatcher sends such a host a
+//! part only if no other host has a free slot, and never prefetches parts to it.
 
 use mesh30k_ledger::types::TimeMs;
 
@@ -15,7 +15,7 @@ impl Dispatcher<'_> {
         self.scheduler.displaceable(on) > 0
     }
 
-    /// Returns whether a part waits for a job that is giving way to it.
+    /// Returns whether a part waits for a preempted job to stop.
     pub(crate) fn awaits_displacement(&self, now: TimeMs) -> bool {
         self.attempts.values().any(|attempt| {
             attempt.slot == Slot::Displacing
@@ -24,7 +24,8 @@ impl Dispatcher<'_> {
         })
     }
 
-    /// Returns the wanted host that should make room for a part, if none has room for it.
+    /// Returns the best host that `is_wanted` accepts and that would preempt a job for a part.
+    /// Returns `None` if such a host has a free slot.
     pub(super) fn host_to_displace_on(
         &self,
         part: u32,

@@ -1,4 +1,5 @@
-//! Freezes: a task waits for the thaw, and blames no host for the frozen time.
+//! Freezes: a task waits until the freeze ends, and the frozen time does not count against its
+//! hosts.
 
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_types::failure::Failure;
@@ -58,10 +59,10 @@ impl Dispatcher<'_> {
 
     fn blocking_freeze(&self, record: &TaskRecord) -> Option<&Failure> {
         if !self.attempts.is_empty() {
-            return self
-                .attempt_freeze
-                .as_ref()
-                .filter(|_| self.attempts.values().all(Assignment::is_frozen));
+            if !self.attempts.values().all(Assignment::is_frozen) {
+                return None;
+            }
+            return self.attempt_freeze.as_ref();
         }
         let freeze = self.coverage.as_ref()?.freeze.as_ref()?;
         let has_host = match record.waiting().first() {

@@ -73,7 +73,8 @@ impl Dispatcher<'_> {
     }
 
     /// Returns whether a part of a group is ordered again after a failure. `has_run` says whether
-    /// its host has reported it as running, which a held run is before its start.
+    /// its host has reported it as running. A gang's run is reported as running even while it waits
+    /// for the start time.
     pub fn may_order_again(&self, record: &TaskRecord, code: FailureCode, has_run: bool) -> bool {
         let has_not_started = if self.submission.spec.options.together {
             // Without a start time, even a run that its host has lost or suspended had no effect.
@@ -85,7 +86,8 @@ impl Dispatcher<'_> {
         has_not_started && (code == FailureCode::Busy || self.awaits_absent_hosts(record))
     }
 
-    /// Sets whether a gang leaves the hosts to others. It places no part meanwhile.
+    /// Sets whether a gang is backing off so that other tasks can use the hosts. It places no part
+    /// meanwhile.
     pub const fn set_yielding(&mut self, is_yielding: bool) {
         self.is_yielding = is_yielding;
     }
@@ -140,7 +142,8 @@ impl Dispatcher<'_> {
         self.submission.spec.options.timeout_ms.is_some() && !record.has_met_minimum()
     }
 
-    /// A part of a gang must not queue behind another, which keeps its slot until both are ready.
+    /// Returns the candidates that can take a part of a group. A gang's part must not queue behind
+    /// another part, because that one keeps its slot until both are ready (a deadlock).
     fn hosts_for(&self, part: u32) -> impl Iterator<Item = &Candidate> {
         let pin = self.submission.pins.get(part as usize);
         self.scheduler

@@ -87,14 +87,14 @@ pub struct Dispatcher<'a> {
     retries: Retries,
     stalls: Stalls,
     avoidance: Avoidance,
-    /// True once a host was draining or has stopped a part. It stays true, because that host may
-    /// restart next.
+    /// True once a host was draining or has preempted a part. It stays true, because that host may
+    /// be about to restart.
     awaits_owner: bool,
     probation: ProbationHandle,
     /// `None` until the first survey.
     coverage: Option<Coverage>,
     is_first_survey: bool,
-    /// True while a gang leaves the hosts to others.
+    /// True while a gang backs off so that other tasks can use the hosts.
     is_yielding: bool,
     /// The host that holds resources for the first part, until that is placed.
     grant: Option<CandidateId>,
@@ -112,8 +112,8 @@ pub struct Dispatcher<'a> {
     started: TimeMs,
     /// When a candidate last worked on a part or was merely busy.
     progressed: TimeMs,
-    /// Since when hosts have only answered that they are busy. That counts as progress, but the
-    /// user must learn of it.
+    /// When hosts began to answer only "busy". Such an answer resets `progressed`, but the user
+    /// should still see that the task waits.
     busy_since: Option<TimeMs>,
 }
 
@@ -124,7 +124,7 @@ struct Assignment {
     phase: Phase,
     phase_since: TimeMs,
     frozen_since: Option<TimeMs>,
-    /// For how long the run has run, as far as its host has been heard.
+    /// The run's running time, up to the last report from its host.
     running_ms: u64,
     role: Role,
     /// False for a paid call, which its host does not queue.
@@ -140,7 +140,7 @@ enum Slot {
     Unreserved,
     /// The host has granted its reservation.
     Granted,
-    /// A job will give way to it.
+    /// The host will preempt another job for the attempt.
     Displacing,
 }
 
@@ -235,8 +235,8 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// Records for how long an attempt's run has run, as far as its host has been heard. The driver
-    /// repeats this.
+    /// Records an attempt's running time, up to the last report from its host. The driver repeats
+    /// this regularly.
     pub fn on_running_time(&mut self, part: u32, on: CandidateId, running_ms: u64) {
         if let Some(attempt) = self.attempts.get_mut(&(part, on)) {
             attempt.running_ms = running_ms;
@@ -303,8 +303,9 @@ impl<'a> Dispatcher<'a> {
             .map(|(_, on)| *on)
     }
 
-    /// A WASI program fails in the same way on every host, and a single part gives evidence only
-    /// with its class.
+    /// Returns whether hosts are on probation for this task. That is pointless for a WASI program,
+    /// which fails in the same way on every host, and for a single part, unless it shares its
+    /// class's probation.
     const fn has_probation(&self) -> bool {
         let spec = &self.submission.spec;
         let has_peers = spec.parts.len() > 1 || self.probation.is_shared();

@@ -76,8 +76,8 @@ impl Dispatcher<'_> {
             self.probation.on_success(part, on);
             self.retries.report_result(part, on, recent, now);
 
-            // A stranger can put any run time in its receipt, so it is judged by the time that this
-            // node has observed.
+            // An untrusted host can put any run time in its receipt, so use the time that this node
+            // has observed instead.
             let is_trusted = self.kind.trusts_reports() || on.host == self.submission.requester;
             let believed_ms = if is_trusted {
                 run_ms.min(total_ms)
@@ -94,8 +94,8 @@ impl Dispatcher<'_> {
 
     /// Returns what a refusal with this code costs a candidate.
     pub fn penalty(&mut self, on: CandidateId, code: FailureCode, now: TimeMs) -> Penalty {
-        // Any host could claim anything about a job. An attached agent is the only source of its
-        // own answers.
+        // Another host could lie about a job, so only this node is believed. An attached agent is
+        // believed too, because no one else can give its answers.
         let is_believed = on.host == self.submission.requester || on.agent.is_some();
         let is_trusted = is_believed || self.kind.trusts_reports();
         let has_other_parts = self.submission.spec.parts.len() > 1;
@@ -156,7 +156,7 @@ impl Dispatcher<'_> {
             self.progressed = now;
         }
 
-        // To its class, a single task is one part.
+        // A shared probation treats each single task of the class as one part.
         let is_declined = penalty == Penalty::Declined && self.probation.is_shared();
         if is_declined
             || self.has_probation() && matches!(penalty, Penalty::Failed | Penalty::PartDeclined)
@@ -180,15 +180,16 @@ impl Dispatcher<'_> {
             .on_failure(part, on, penalty, failure)
             .inspect_err(|_| self.on_part_ended(part))?;
 
-        // The task may now wait for an absent host, which must not keep the others under suspicion.
+        // Every available host has declined, so the input is the likely cause. Clear their
+        // failures, because the task may now wait a long time for an absent host.
         if is_declined && self.usable(part).next().is_none() {
             self.probation.on_bad_input(part);
         }
         Ok(())
     }
 
-    /// A limit that the task has set would end the part on any host, but the default limits differ
-    /// between hosts.
+    /// Returns whether another host might give a different exit. A limit that the task has set
+    /// would end the part on any host, but the default limits differ between hosts.
     const fn may_be_fault_of_host(&self, exit: &Exit) -> bool {
         match (exit, &self.submission.spec.program) {
             (Exit::Code(1..) | Exit::Signal(_), _) => true,

@@ -19,7 +19,8 @@ const PATIENCE_MS: u64 = 30_000;
 const QUIET_MS: u64 = 1_000;
 /// Time between two surveys while there are candidates, or frozen hosts.
 const SURVEY_EVERY_MS: u64 = 2_000;
-/// The same while there are none. It doubles with every [`SURVEY_DOUBLING_MS`] of waiting.
+/// Time between two surveys while there are no candidates. It doubles with every
+/// [`SURVEY_DOUBLING_MS`] of waiting.
 const SURVEY_AGAIN: Backoff = Backoff::from_millis(250, 8_000);
 const SURVEY_DOUBLING_MS: u64 = 10_000;
 
@@ -51,7 +52,7 @@ impl Dispatcher<'_> {
             return Progress::Working;
         };
 
-        // A lasting attempt counts as progress, so the task is not stuck.
+        // An attempt that has lasted longer than `QUIET_MS` counts as progress.
         if self
             .attempts
             .values()
@@ -63,13 +64,12 @@ impl Dispatcher<'_> {
         }
 
         if self.submission.spec.options.is_group() {
-            // Its parts fail one by one, so the task as a whole is never stuck.
+            // A group's parts fail one by one, so the task as a whole is never stuck.
             let is_waiting = self.attempts.is_empty() && now.since_ms(self.progressed) > QUIET_MS;
-            return coverage
-                .obstacle
-                .clone()
-                .filter(|_| is_waiting)
-                .map_or(Progress::Working, Progress::Waiting);
+            return match &coverage.obstacle {
+                Some(obstacle) if is_waiting => Progress::Waiting(obstacle.clone()),
+                _ => Progress::Working,
+            };
         }
 
         // The task waits for the hosts of runs that it had placed earlier.
@@ -82,7 +82,7 @@ impl Dispatcher<'_> {
             return Progress::Silent(self.returning.iter().map(|(_, on)| on.host).collect());
         }
 
-        // No attempt has lasted. Decide whether a host may still appear.
+        // No attempt is making progress. Decide whether a host may still appear.
         let spec = &self.submission.spec;
         let is_patient = spec.awaits_agent()
             || self.kind.is_membership_closed() && (spec.is_patient() || self.awaits_owner);

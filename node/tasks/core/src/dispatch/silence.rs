@@ -70,7 +70,8 @@ impl Dispatcher<'_> {
     }
 
     /// Returns whether the failure of a second run must not end the part yet. The second host may
-    /// simply lack something, so the first run gets as much time again as it has run.
+    /// lack a dependency, so the first run's host may stay silent for as long as that run had been
+    /// running.
     pub(super) fn awaits_older_run(&self, part: u32, now: TimeMs) -> bool {
         // A WASI program fails in the same way on every host.
         !matches!(self.submission.spec.program, Program::Wasm(_))
@@ -87,7 +88,8 @@ impl Dispatcher<'_> {
     }
 }
 
-/// Returns whether a run competes with its part's other run. A hedge is meant to run beside it.
+/// Returns whether a run is an unwanted duplicate if its part has another run. A hedge is an
+/// intended duplicate, so it is not a rival.
 fn is_rival(attempt: &Assignment) -> bool {
     attempt.role == Role::Sole && matches!(attempt.phase, Phase::Queued | Phase::Running)
 }

@@ -1,5 +1,5 @@
-//! Connects a running task to the backlog: how it uses its turn, when the next task may follow, and
-//! when it is quiet.
+//! Connects a running task to the backlog: how it uses its granted reservation, when the next task
+//! of its class may start, and when it can skip surveys.
 
 use mesh30k_ledger::types::TimeMs;
 
@@ -77,15 +77,16 @@ impl Dispatcher<'_> {
 
         let is_skipped =
             is_running && is_free && !awaits_thaw && self.unplaced(record).next().is_none();
-        if let Some(coverage) = self.coverage.as_mut().filter(|_| is_skipped) {
+        if is_skipped && let Some(coverage) = &mut self.coverage {
             coverage.is_partial = true;
             coverage.is_forbidden = false;
         }
         is_skipped
     }
 
-    /// A lone task runs once, and the next one prefers another host. That is no protection if all
-    /// others are full.
+    /// Returns whether a lone task's failure is final without a second opinion. Usually it is,
+    /// because the next task will prefer another host. It is not if this host has failed repeatedly
+    /// and all others are full.
     pub(super) fn is_lone_failure(&self, part: u32, on: CandidateId) -> bool {
         let has_idle_host = self
             .reviewers(part)
@@ -97,10 +98,11 @@ impl Dispatcher<'_> {
     /// Ends a single task whose second opinion does not start, so that a busy pool does not hide a
     /// typo for hours.
     pub(super) fn give_up_review(&self, now: TimeMs) -> Option<(u32, Action)> {
-        let (&part, &(on, since)) = self
-            .doubted
-            .first_key_value()
-            .filter(|_| self.probation.is_shared())?;
+        if !self.probation.is_shared() {
+            return None;
+        }
+
+        let (&part, &(on, since)) = self.doubted.first_key_value()?;
         let is_waiting = self
             .attempts
             .values()

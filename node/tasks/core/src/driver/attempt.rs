@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
 use mesh30k_types::failure::Failure;
 
-use super::budget::{Need, Reservation};
+use super::budget::{LimitRequest, Reservation};
 use super::checkpoints::Copying;
 use super::collect::{Obtained, Verification};
 use super::run_energy::RunEnergy;
@@ -23,26 +23,26 @@ use crate::status::Stage;
 pub(super) struct Attempt<E: Effects> {
     pub(super) spec: AttemptSpec,
     pub(super) state: State,
-    pub(super) wish: Wish,
-    /// `None` until they are loaded.
+    pub(super) intent: RunIntent,
+    /// `None` until the inputs are loaded.
     pub(super) inputs: Option<E::Inputs>,
     /// `None` for a free run, and while a paid one waits for funds.
     pub(super) reservation: Option<Reservation>,
-    /// False until the run's link has it.
+    /// True once the order has been passed to the host's link.
     pub(super) is_ordered: bool,
-    /// The time of the order, until the first delivery. `None` if a wait would not be the host's
-    /// fault.
+    /// When the run was ordered, for measuring the host's delay. `None` after the first delivery,
+    /// and if a delay would not be the host's fault.
     timed_from: Option<TimeMs>,
     pub(super) seen: Observation,
     pub(super) copying: Copying,
     /// The host's latest delivery, once the run has ended.
     pub(super) delivery: Option<Arc<Delivery<E::Source>>>,
     pub(super) verification: Verification<E::Output>,
-    /// Why the output could not be stored, and how often in a row.
+    /// Why the output could not be stored, and the number of consecutive failures.
     pub(super) obstacle: Option<(Failure, u32)>,
-    /// The placement of a repeated at-most-once call, until it starts. Such a call cannot queue, so
-    /// its refusals would grow the journal. It is never resumed, so it is the only run that may
-    /// start before it is logged.
+    /// The placement event of a repeated at-most-once call, which is logged only when the call
+    /// starts. Such a call cannot queue, so logging each refused order would grow the journal.
+    /// Logging late is safe, because the call is never resumed.
     pub(super) unlogged: Option<Event>,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Attempt<E: Effects> {
 pub(super) enum State {
     Preparing,
     /// The first order or a paused job needs a share of the task's budget.
-    Funding(Need),
+    Funding(LimitRequest),
     /// The order must not be sent before the journal's sync with this number.
     Syncing(u64),
     /// The run is on its host.
@@ -79,7 +79,7 @@ pub(super) enum State {
 
 /// What the driver wants of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum RunIntent {
     Finish,
     /// End the run unless its program has started.
     Withdraw,
@@ -91,7 +91,7 @@ pub(super) enum Wish {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Observation {
     phase: Phase,
-    /// For how long the run had run, and when that was.
+    /// The running time that the host last reported. `at` is the time of that report.
     ran_ms: u64,
     at: TimeMs,
     /// True if the run has been seen to start, whatever its phase is now.
@@ -104,7 +104,7 @@ impl<E: Effects> Attempt<E> {
         Self {
             spec,
             state: State::Preparing,
-            wish: Wish::Finish,
+            intent: RunIntent::Finish,
             inputs: None,
             reservation: None,
             is_ordered: false,
@@ -125,7 +125,7 @@ impl<E: Effects> Attempt<E> {
         }
     }
 
-    /// Returns for how long the run has run, as far as its host has been heard.
+    /// Returns the run's running time, extrapolated from the host's last report.
     pub(super) fn running_ms(&self, now: TimeMs) -> u64 {
         let Observation {
             phase, ran_ms, at, ..
@@ -178,12 +178,16 @@ impl<E: Effects> Driver<'_, E> {
         if attempt.spec.is_free {
             self.on_funded(id);
         } else {
-            attempt.state =
-                State::Funding(Need::first(&attempt.spec, self.submission, self.fuel_seen));
+            attempt.state = State::Funding(LimitRequest::first(
+                &attempt.spec,
+                self.submission,
+                self.fuel_seen,
+            ));
         }
     }
 
-    /// Sends the attempt's first order or its new price limit, or first records what the order needs.
+    /// Continues an attempt that has its price limit: renews its order, or sends the first one. If
+    /// the order must be durable, waits for a journal sync first.
     pub(super) fn on_funded(&mut self, id: AttemptId) {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
@@ -232,20 +236,20 @@ impl<E: Effects> Driver<'_, E> {
     }
 
     /// Tells the host that the driver no longer wants the run to finish.
-    pub(super) fn wish(&mut self, id: AttemptId, wish: Wish) {
+    pub(super) fn set_intent(&mut self, id: AttemptId, intent: RunIntent) {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
         };
-        if attempt.wish == Wish::Stop {
+        if attempt.intent == RunIntent::Stop {
             return;
         }
 
-        attempt.wish = wish;
-        match (wish, attempt.state) {
-            (Wish::Stop, State::BackingOff(_)) => self.leave_uncollected(id),
-            (Wish::Stop, _) => self.command(id, RunCommand::Stop),
-            (Wish::Withdraw, _) => self.command(id, RunCommand::Withdraw),
-            (Wish::Finish, _) => {}
+        attempt.intent = intent;
+        match (intent, attempt.state) {
+            (RunIntent::Stop, State::BackingOff(_)) => self.leave_uncollected(id),
+            (RunIntent::Stop, _) => self.command(id, RunCommand::Stop),
+            (RunIntent::Withdraw, _) => self.command(id, RunCommand::Withdraw),
+            (RunIntent::Finish, _) => {}
         }
     }
 
@@ -259,7 +263,7 @@ impl<E: Effects> Driver<'_, E> {
         }) else {
             return;
         };
-        let is_stopping = attempt.wish == Wish::Stop;
+        let is_stopping = attempt.intent == RunIntent::Stop;
         let Some(view) = self.effects.view(id.1.host, attempt.spec.id) else {
             return;
         };
@@ -280,7 +284,8 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Queues an attempt's outcome, and lets go of its run unless that has a result to keep.
+    /// Queues an attempt's outcome. After a failure, also releases its run, unless the run may
+    /// still deliver a result.
     pub(super) fn end_attempt(
         &mut self,
         id: AttemptId,
@@ -304,7 +309,7 @@ impl<E: Effects> Driver<'_, E> {
         self.outcomes.push_back((id, outcome));
     }
 
-    /// Passes a command to the link, unless the run was never ordered or is let go already.
+    /// Passes a command to the link, unless the run was never ordered or the attempt has ended.
     pub(super) fn command(&mut self, id: AttemptId, command: RunCommand) {
         let attempt = self.attempts.get(&id);
         if let Some(attempt) = attempt.filter(|it| it.is_ordered && it.state != State::Ended) {
@@ -327,8 +332,8 @@ impl<E: Effects> Driver<'_, E> {
         selected.map(|(id, _)| *id).collect()
     }
 
-    /// A repeated order enters the timeline only when its run starts, so that refusals do not fill
-    /// it.
+    /// Notes that a run has started. A repeated order enters the timeline only now, so that
+    /// refusals do not fill the timeline.
     pub(super) fn on_started(&mut self, id: AttemptId) {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
@@ -375,8 +380,8 @@ impl<E: Effects> Driver<'_, E> {
         attempt.state = State::Following;
 
         // The driver may have changed its mind, or chosen a start time, before the order.
-        let wish = std::mem::replace(&mut attempt.wish, Wish::Finish);
-        self.wish(id, wish);
+        let intent = std::mem::replace(&mut attempt.intent, RunIntent::Finish);
+        self.set_intent(id, intent);
         self.send_start_time(id);
     }
 
@@ -424,9 +429,9 @@ impl<E: Effects> Driver<'_, E> {
             return;
         };
         let record = self.effects.record();
-        let is_news = record.start_at().is_some() && record.start_of(id.0).is_none();
+        let is_unrecorded = record.start_at().is_some() && record.start_of(id.0).is_none();
         drop(record);
-        if is_news {
+        if is_unrecorded {
             let start = PartStart {
                 error_us,
                 clock_bound_us,
@@ -435,7 +440,8 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Only a WASI job is timed, because only its fuel tells how long it should have run.
+    /// Records how long a host kept a job waiting. Only a WASI job is timed, because only its fuel
+    /// tells how long it should have run.
     fn note_wait(&mut self, id: AttemptId, delivery: &Delivery<E::Source>) {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
@@ -459,7 +465,7 @@ impl<E: Effects> Driver<'_, E> {
         let Some(attempt) = self.attempts.get(&id) else {
             return;
         };
-        let error = self.believed(id.1.host, &attempt.spec, error);
+        let error = self.sanitize_peer_error(id.1.host, &attempt.spec, error);
         match (error, &attempt.spec.work) {
             // The exit code of an attached program is its result.
             (
@@ -474,8 +480,8 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Limits a failure to what another node may claim.
-    fn believed(&self, host: NodeId, spec: &AttemptSpec, error: CallError) -> CallError {
+    /// Restricts an error from another node to the failure codes that a peer may claim.
+    fn sanitize_peer_error(&self, host: NodeId, spec: &AttemptSpec, error: CallError) -> CallError {
         match error {
             CallError::Refused(failure) if host != self.submission.requester => {
                 let is_frozen = self.effects.freeze_of(spec.target.agent).is_some();

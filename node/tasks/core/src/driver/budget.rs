@@ -19,15 +19,15 @@ use crate::record::Submission;
 const FIRST_FUEL: u64 = 2_000_000_000;
 /// The first order for a language model pays for an answer of this many tokens.
 const FIRST_TOKENS: u32 = 1_000;
-/// The same for an at-most-once call, which cannot be repeated if its answer turns out to be too
-/// dear.
+/// The order for an at-most-once call pays for this many tokens, because the call cannot be
+/// repeated with a higher limit.
 const AT_MOST_ONCE_TOKENS: u32 = 16_000;
 /// A job that reaches its limit gets this many times as much.
 const RAISE_FACTOR: u64 = 4;
 
 /// The price limit that an order asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Need {
+pub(super) struct LimitRequest {
     /// The smallest useful limit.
     least: Uftns,
     /// The limit that the order gets if the budget allows it.
@@ -39,21 +39,23 @@ pub(super) struct Need {
 pub(super) struct Reservation {
     /// The price limit of the order.
     pub(super) limit: Uftns,
-    /// What the run may cost with its charges. It is 0 once the run is on a tab.
+    /// The most that the run may cost, with its charges. It is 0 once the run is on a tab, which
+    /// counts it instead.
     amount: Uftns,
     pub(super) terms: ChargeTerms,
 }
 
-/// What the budget says to a [`Need`].
+/// The budget's answer to a [`LimitRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Grant {
+enum LimitDecision {
     Limit(Uftns),
-    /// Other runs or unpaid charges may leave more than they have reserved.
+    /// Try again later: other runs or unpaid charges may cost less than they have reserved.
     Wait,
+    /// The budget does not cover even the smallest useful limit.
     Short,
 }
 
-impl Need {
+impl LimitRequest {
     /// Returns the need of a run's first order. `fuel_seen` is the most that another part has used.
     pub(super) fn first(spec: &AttemptSpec, submission: &Submission, fuel_seen: u64) -> Self {
         let work = &spec.work;
@@ -103,18 +105,19 @@ impl Need {
         Ok(Self { least, wanted })
     }
 
-    /// `is_busy` says that some of the budget is reserved or owed.
-    fn grant(self, room: Uftns, terms: &ChargeTerms, is_busy: bool) -> Grant {
+    /// Decides the price limit, given that `room` is left of the budget. `is_busy` says that some
+    /// of the budget is reserved or owed.
+    fn grant(self, room: Uftns, terms: &ChargeTerms, is_busy: bool) -> LimitDecision {
         let fits = |limit| cost_max(terms, limit) <= room;
         let wanted = self.wanted.max(self.least);
         if fits(wanted) {
-            return Grant::Limit(wanted);
+            return LimitDecision::Limit(wanted);
         }
         if is_busy {
-            return Grant::Wait;
+            return LimitDecision::Wait;
         }
         if !fits(self.least) {
-            return Grant::Short;
+            return LimitDecision::Short;
         }
 
         // The run gets all that is left, which is found by bisection.
@@ -128,7 +131,7 @@ impl Need {
                 high = middle.saturating_sub(1);
             }
         }
-        Grant::Limit(Uftns(low))
+        LimitDecision::Limit(Uftns(low))
     }
 }
 
@@ -158,7 +161,7 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Returns whether only the task's debts keep an attempt from its limit.
+    /// Returns whether an attempt waits for funds that only paying the task's debts can free.
     pub(super) fn awaits_settlement(&self) -> bool {
         let mut attempts = self.attempts.values();
         attempts.any(|it| matches!(it.state, State::Funding(_))) && self.reserved().is_zero()
@@ -169,13 +172,13 @@ impl<E: Effects> Driver<'_, E> {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
         };
-        // A run that waits holds nothing, so two of them cannot block each other.
-        let need = match attempt.reservation.take() {
-            Some(reservation) => Need::raised(&attempt.spec, reservation.limit, least),
+        // Release the reservation while waiting, so that two paused runs cannot deadlock.
+        let request = match attempt.reservation.take() {
+            Some(reservation) => LimitRequest::raised(&attempt.spec, reservation.limit, least),
             None => Err(Failure::declined("the host asks to be paid for a free run")),
         };
-        match need {
-            Ok(need) => attempt.state = State::Funding(need),
+        match request {
+            Ok(request) => attempt.state = State::Funding(request),
             Err(failure) => self.end_attempt(id, Err(failure.into())),
         }
     }
@@ -210,7 +213,7 @@ impl<E: Effects> Driver<'_, E> {
         funds: Funds,
         terms: ChargeTerms,
     ) -> Result<bool, Failure> {
-        let Some((run, State::Funding(need))) =
+        let Some((run, State::Funding(request))) =
             self.attempts.get(&id).map(|it| (it.spec.id, it.state))
         else {
             return Ok(false);
@@ -218,7 +221,7 @@ impl<E: Effects> Driver<'_, E> {
         let charged = self.effects.record().charged_price(id.1.host, run);
         let (limit, amount) = match charged {
             // The budget has counted the run before a restart.
-            Some(price) if price >= need.least => (price, Uftns::ZERO),
+            Some(price) if price >= request.least => (price, Uftns::ZERO),
             Some(_) => {
                 return Err(Failure::declined(
                     "the host asks more than it was paid for this run",
@@ -226,7 +229,7 @@ impl<E: Effects> Driver<'_, E> {
             }
             None => {
                 self.payments.check_host(id.1.host)?;
-                let Some(limit) = self.find_limit(need, funds, &terms)? else {
+                let Some(limit) = self.find_limit(request, funds, &terms)? else {
                     return Ok(false);
                 };
                 (limit, cost_max(&terms, limit))
@@ -245,7 +248,7 @@ impl<E: Effects> Driver<'_, E> {
 
     fn find_limit(
         &self,
-        need: Need,
+        request: LimitRequest,
         funds: Funds,
         terms: &ChargeTerms,
     ) -> Result<Option<Uftns>, Failure> {
@@ -254,21 +257,21 @@ impl<E: Effects> Driver<'_, E> {
         let is_busy = !self.reserved().is_zero() || !self.is_paid_up();
         let max_cost = self.effects.record().max_cost();
         let balance = funds.balance;
-        let needed = cost_max(terms, need.least);
+        let needed = cost_max(terms, request.least);
 
-        match need.grant(affordable, terms, is_busy) {
-            Grant::Limit(limit) => Ok(Some(limit)),
+        match request.grant(affordable, terms, is_busy) {
+            LimitDecision::Limit(limit) => Ok(Some(limit)),
             // The other parts keep their reservations until this one is ready.
-            Grant::Wait if self.is_gathering() => Err(Failure::budget(format!(
+            LimitDecision::Wait if self.is_gathering() => Err(Failure::budget(format!(
                 "the limit of {max_cost} or the balance of {balance} does not cover all parts at \
                  once; raise --max-cost, or add funds"
             ))),
-            Grant::Wait => Ok(None),
-            Grant::Short if needed > room => Err(Failure::limit_reached(format!(
+            LimitDecision::Wait => Ok(None),
+            LimitDecision::Short if needed > room => Err(Failure::limit_reached(format!(
                 "the next part needs at least {needed}, but only {room} is left of the limit of \
                  {max_cost}"
             ))),
-            Grant::Short => Err(Failure::budget(format!(
+            LimitDecision::Short => Err(Failure::budget(format!(
                 "the next part costs at least {needed} plus fees, but account {} has {balance}; \
                  {HOW_TO_GET_FUNDS}",
                 self.submission.payer
@@ -292,7 +295,7 @@ impl<E: Effects> Driver<'_, E> {
 
 /// Returns a price plus the most that its charges can be.
 pub(super) fn cost_max(terms: &ChargeTerms, price: Uftns) -> Uftns {
-    // A royalty is rounded down, so that of a sum can exceed the sum of the royalties.
+    // Royalties are rounded down, so the royalty on a sum can exceed the sum of the royalties.
     let rounding = Uftns((terms.royalty_ppm > 0).into());
     price
         .saturating_add(terms.reserve(price).total())
@@ -338,12 +341,12 @@ mod tests {
             royalty_ppm in 0..200_000_u64,
         ) {
             let terms = ChargeTerms { carbon_price: 1, premium_ppm: 100_000, royalty_ppm };
-            let need = Need { least: Uftns(least), wanted: Uftns(wanted) };
+            let request = LimitRequest { least: Uftns(least), wanted: Uftns(wanted) };
             let fitting = (least..=wanted.max(least))
                 .map(Uftns)
                 .rfind(|limit| cost_max(&terms, *limit).0 <= room);
-            let expected = fitting.map_or(Grant::Short, Grant::Limit);
-            prop_assert_eq!(need.grant(Uftns(room), &terms, false), expected);
+            let expected = fitting.map_or(LimitDecision::Short, LimitDecision::Limit);
+            prop_assert_eq!(request.grant(Uftns(room), &terms, false), expected);
         }
 
         #[test]

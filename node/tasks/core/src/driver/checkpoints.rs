@@ -3,16 +3,17 @@
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_types::failure::Failure;
 
-use super::attempt::{State, Wish};
+use super::attempt::{RunIntent, State};
 use super::collect::STORE_RETRY;
 use super::{AttemptId, Driver, Effects};
 use crate::run::Phase;
 
-/// After this many failed copies in a row, the user is warned. After the second number, the last
-/// checkpoint of a run that has ended is given up.
+/// After this many consecutive failed copies, the user is warned.
 const QUIET_FAILURES_MAX: u32 = 4;
+/// After this many consecutive failed copies, the last checkpoint of an ended run is given up.
 const FAILURES_MAX: u32 = 25;
-/// A host cannot make this node copy more often than twice in an interval, or than this.
+/// Upper bound on the pause between two copies. The pause is otherwise half the checkpoint
+/// interval, so that a host cannot make this node copy continuously.
 const COPY_GAP_MS_MAX: u64 = 30_000;
 
 /// The copies of one run's checkpoints.
@@ -54,7 +55,10 @@ impl<E: Effects> Driver<'_, E> {
         let is_new =
             attempt.spec.work.checkpoint_policy().is_some() && copying.offered != copying.copied;
 
-        if let Some(inputs) = attempt.inputs.as_ref().filter(|_| is_ready && is_new) {
+        if is_ready
+            && is_new
+            && let Some(inputs) = &attempt.inputs
+        {
             copying.step = Step::InProgress {
                 version: copying.offered,
             };
@@ -78,7 +82,8 @@ impl<E: Effects> Driver<'_, E> {
             copying.failures = 0;
         }
 
-        // After a success, only the host's last warning is of interest.
+        // After a success, the checkpoint itself is not needed. Ask only for the host's last
+        // warning.
         let is_needed = delivery.report.exit_code != 0;
         attempt.state = State::Copying;
         self.effects.cancel(id);
@@ -126,8 +131,10 @@ impl<E: Effects> Driver<'_, E> {
                 let delay_ms = STORE_RETRY.delay_ms(copying.failures);
                 copying.step = Step::PausedUntil(now.plus_ms(delay_ms));
             }
-            // The part continues elsewhere, from this checkpoint.
-            (_, Ok(Some(stop))) if attempt.wish != Wish::Stop => self.on_stopped_by_host(id, stop),
+            // The host has stopped the run. The part continues elsewhere, from this checkpoint.
+            (_, Ok(Some(stop))) if attempt.intent != RunIntent::Stop => {
+                self.on_stopped_by_host(id, stop)
+            }
             (_, Err(obstacle)) if copying.failures < FAILURES_MAX => self.on_obstacle(id, obstacle),
             (_, Ok(_) | Err(_)) => {
                 copying.step = Step::Done;

@@ -13,7 +13,7 @@ use mesh30k_ledger::types::{AgentId, NodeId, Skill, SpanMs, TimeMs, Uftns};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 
-use super::attempt::{Attempt, State, Wish};
+use super::attempt::{Attempt, RunIntent, State};
 use super::budget::{cost_max, usage_max};
 use super::run_energy::{RunBounds, RunEnergy};
 use super::{AttemptError, AttemptId, AttemptSpec, Driver, Effects, FetchError, Stored};
@@ -28,12 +28,13 @@ pub(super) const STORE_RETRY: Backoff = Backoff::from_millis(500, 30_000);
 const CREDIT_WAIT_MS: u64 = 10_000;
 /// Interval at which a host is reminded of a prepayment.
 const REMIND_EVERY_MS: u64 = 2_000;
-/// How long a host has to deliver a prepaid job, which this node can also run itself, and a prepaid
-/// call.
+/// Time that a host has to deliver a prepaid job. It is short, because this node can run the job
+/// itself.
 const PREPAID_JOB_WAIT_MS: u64 = 10_000;
+/// Time that a host has to deliver a prepaid call.
 const PREPAID_CALL_WAIT_MS: u64 = 120_000;
 
-/// Whether this node runs a job again.
+/// Whether this node reruns a job to verify its result.
 pub(super) enum Verification<O> {
     Undecided,
     Skipped,
@@ -149,18 +150,17 @@ impl<E: Effects> Driver<'_, E> {
         };
 
         let report = &delivery.report;
-        if let Some(receipt) = delivery
-            .receipt()
-            .filter(|_| stored.blob.hash != report.output)
+        if stored.blob.hash != report.output
+            && let Some(receipt) = delivery.receipt()
         {
             self.effects.report_forgery(&receipt, stored.blob.hash);
         }
-        let found = (
+        let actual = (
             stored.blob.hash,
             stored.blob.size,
             i32::from(stored.exit.code()),
         );
-        if found != (report.output, delivery.output_bytes, report.exit_code) {
+        if actual != (report.output, delivery.output_bytes, report.exit_code) {
             let forged = Failure::declined("the output does not match the receipt");
             return self.on_undelivered(id, forged.into());
         }
@@ -185,7 +185,7 @@ impl<E: Effects> Driver<'_, E> {
                 obstacle.into()
             };
             self.on_undelivered(id, error);
-        } else if attempt.wish == Wish::Stop {
+        } else if attempt.intent == RunIntent::Stop {
             self.leave_uncollected(id);
         } else {
             attempt.state = State::BackingOff(now.plus_ms(STORE_RETRY.delay_ms(retries)));
@@ -203,8 +203,8 @@ impl<E: Effects> Driver<'_, E> {
         self.end_attempt(id, Err(error));
     }
 
-    /// Handles a host that will not give this attempt its output. A prepaid job is not lost then,
-    /// because this node can compute the same.
+    /// Handles a host that will not deliver an attempt's output. If the attempt is a prepaid WASI
+    /// job, this node computes the result itself.
     pub(super) fn on_undelivered(&mut self, id: AttemptId, error: CallError) {
         let is_prepaid = self.is_charged(id);
         let Some(attempt) = self.attempts.get_mut(&id) else {
@@ -270,8 +270,8 @@ impl<E: Effects> Driver<'_, E> {
         self.end_attempt(id, outcome.map_err(AttemptError::from));
     }
 
-    /// Pays first for a result that has been withheld since `since`, unless credit is about to
-    /// return.
+    /// Prepays a result that has been withheld since `since`, unless another payment is about to
+    /// restore the credit with its host.
     pub(super) fn prepay(&mut self, id: AttemptId, since: TimeMs) {
         let now = self.effects.now();
         let Some(tab) = self.prepaid_tab(id) else {
@@ -393,9 +393,9 @@ impl<E: Effects> Driver<'_, E> {
         let Some((attempt, delivery)) = self.attempts.get(&id).zip(self.delivery_of(id)) else {
             return;
         };
-        // The stop was asked for before a restart. Its reason no longer holds, so the part must run
-        // again.
-        if stored.exit == Exit::Stopped && attempt.wish != Wish::Stop {
+        // This run was told to stop before a restart. The task no longer wants that, so the part
+        // must run again.
+        if stored.exit == Exit::Stopped && attempt.intent != RunIntent::Stop {
             let stopped = Failure::unavailable("the run was stopped before it had finished");
             return self.end_attempt(id, Err(stopped.into()));
         }
@@ -440,7 +440,8 @@ impl<E: Effects> Driver<'_, E> {
         self.end_attempt(id, Ok(obtained));
     }
 
-    /// Returns what the task owes for a paid attempt. `run` is given if the bill is about to get it.
+    /// Returns what the task owes for a paid attempt. `run` supplies the footprint, and is `None`
+    /// for a prepayment.
     fn charge(&self, id: AttemptId, run: Option<&PartRun>) -> Option<Charge> {
         let attempt = self.attempts.get(&id)?;
         let terms = attempt.reservation?.terms;
@@ -487,7 +488,7 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Returns the figures of a run that count, and its energy in millijoules.
+    /// Returns a run's report with implausible figures capped, and its energy in millijoules.
     fn measure(&self, spec: &AttemptSpec, delivery: &Delivery<E::Source>) -> (TaskReport, u64) {
         // The ledger bounds the figures of a paid run, and does not know its CPU time.
         let (report, cpu_us) = if spec.is_free {
@@ -531,8 +532,9 @@ impl<E: Effects> Driver<'_, E> {
             Some(receipt) => self.effects.is_signed(&receipt),
             None => spec.is_free && !matches!(spec.work, Work::Job(_)),
         };
-        // The first receipt may have been verified or paid.
-        let first = attempt.delivery.as_ref().filter(|_| !spec.is_free);
+        // A repeated delivery must have the same report, because the first may have been verified
+        // or paid.
+        let previous = attempt.delivery.as_ref().filter(|_| !spec.is_free);
 
         let checks = [
             (
@@ -559,7 +561,10 @@ impl<E: Effects> Driver<'_, E> {
             ("price", report.price <= price_max),
             ("signature", is_signed),
             ("output", delivery.output.is_some() || !spec.is_free),
-            ("report", first.is_none_or(|first| first.report == *report)),
+            (
+                "report",
+                previous.is_none_or(|previous| previous.report == *report),
+            ),
         ];
         match checks.into_iter().find(|(_, holds)| !holds) {
             Some((field, _)) => Err(Failure::failed(format!("the receipt has a wrong {field}"))),
@@ -599,7 +604,8 @@ impl<E: Effects> Driver<'_, E> {
     }
 }
 
-/// Fuel and tokens determine the price and the carbon charge, so the work must be able to use them.
+/// Returns whether the work can have used the reported fuel and tokens. They determine the price
+/// and the carbon charge.
 fn is_plausible<S>(work: &Work, delivery: &Delivery<S>) -> bool {
     let fuel = delivery.report.fuel;
     match (work, delivery.usage) {

@@ -89,7 +89,7 @@ pub trait Effects: PaymentEffects {
     fn name_of(&self, node: NodeId) -> String;
     /// Returns the freeze that covers an agent, or the node itself for `None`.
     fn freeze_of(&self, agent: Option<AgentId>) -> Option<Failure>;
-    /// Locks the failures that all tasks of the node have seen lately.
+    /// Locks the recent failures, which all tasks of the node share.
     fn recent_failures(&self) -> impl DerefMut<Target = RecentFailures>;
 
     /// Locks the task's record. Clients and other tasks change it too.
@@ -111,7 +111,8 @@ pub trait Effects: PaymentEffects {
 
     /// Loads the inputs of an attempt, and applies this node's own limits to it.
     fn prepare(&mut self, spec: &AttemptSpec);
-    /// Orders a run. If it was ordered `age_ms` ago, before a restart, only follows it.
+    /// Orders a run. With `age_ms`, the run was ordered that long ago, before a restart, and is
+    /// only followed.
     fn order(
         &mut self,
         spec: &AttemptSpec,
@@ -126,8 +127,8 @@ pub trait Effects: PaymentEffects {
     /// Asks for a run's latest checkpoint, and logs the host's warning. With `is_needed`, also
     /// stores the checkpoint.
     fn copy_checkpoint(&mut self, spec: &AttemptSpec, inputs: &Self::Inputs, is_needed: bool);
-    /// Draws whether to verify a report. The draw comes after the receipt, so the host cannot
-    /// predict it.
+    /// Decides at random whether to verify a report. This happens after the receipt is signed, so
+    /// the host cannot predict it.
     fn is_sampled(&mut self, report: &TaskReport) -> Result<bool, Failure>;
     /// Runs a WASI job on this node. Fails with [`AttemptError::Lie`] unless the receipt is true.
     fn verify(&mut self, spec: &AttemptSpec, inputs: &Self::Inputs, receipt: &TaskReceipt);
@@ -171,7 +172,7 @@ pub trait PaymentEffects {
     fn waived_premium(&self, price: &Price) -> Uftns;
     /// Returns whether a receipt is signed with the keys that its host and its agent have now.
     fn is_signed(&self, receipt: &TaskReceipt) -> bool;
-    /// Returns the emissions of the extra runs that the ledger has not been told, in micrograms.
+    /// Takes the emissions of extra runs that have not been reported to the ledger, in micrograms.
     fn take_extra_ug(&mut self) -> u64;
 
     /// Asks a host for one receipt in place of these.

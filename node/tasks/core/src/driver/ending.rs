@@ -2,7 +2,7 @@
 
 use mesh30k_types::failure::Failure;
 
-use super::attempt::Wish;
+use super::attempt::RunIntent;
 use super::{AttemptError, Cause, Driver, Effects, State, Target};
 use crate::record::{Event, PlacedRun, Submission, TaskRecord};
 use crate::run::RunCommand;
@@ -54,7 +54,7 @@ impl<E: Effects> Driver<'_, E> {
 
         if has_grace {
             for id in self.attempts_in(|_| true) {
-                self.wish(id, Wish::Stop);
+                self.set_intent(id, RunIntent::Stop);
             }
         } else {
             self.abort_attempts();
@@ -108,8 +108,8 @@ impl<E: Effects> Driver<'_, E> {
             }
             Cause::Complete => self.effects.record().failure_of_parts(),
             Cause::TimedOut(timeout) if self.is_group() => self.time_out_group(&timeout),
-            // The timeout has stopped nothing. For example, the results have waited while this node
-            // was away.
+            // Every part has its result, so the timeout stopped nothing. For example, the results
+            // waited on their hosts while this node was offline.
             Cause::TimedOut(_) if self.effects.record().parts_left() == 0 => None,
             Cause::TimedOut(failure) | Cause::Failed(failure) => Some(failure),
         };
@@ -178,8 +178,8 @@ pub fn losses_in_restart(submission: &Submission, record: &TaskRecord) -> Losses
         return losses;
     }
 
-    // The job for which an agent made a call did not survive. Neither did the knowledge of which
-    // parts have started.
+    // Cancel a nested call, because the job that made it did not survive. Cancel an at-most-once
+    // task, because this node no longer knows which parts have started.
     let options = &submission.spec.options;
     if !options.callers.is_empty() || options.at_most_once {
         losses.events.push(Event::Cancelling);

@@ -13,7 +13,7 @@ use crate::schedule::retries::Penalty;
 use crate::spec::group::{Decision, start_time};
 use crate::status::Stage;
 
-/// Whether hosts may hear of a gang's start time. They may only once it is on disk.
+/// Whether a gang's start time is on disk. It is sent to the hosts only then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StartTime {
     Unsynced,
@@ -75,7 +75,8 @@ impl<E: Effects> Driver<'_, E> {
         let ready = self.ready_parts();
         let open = self.effects.record().waiting().len();
 
-        // A slot that is freed now would cost another job its place when the gang returns.
+        // Do not yield while a job is being preempted for the gang. Otherwise a second job would be
+        // preempted when the gang tries again.
         let can_start = open >= self.submission.spec.minimum() as usize;
         if can_start && self.dispatcher.awaits_displacement(self.effects.now()) {
             return;
@@ -179,8 +180,8 @@ impl<E: Effects> Driver<'_, E> {
         ready.map(|(id, _)| *id).collect()
     }
 
-    /// The stragglers end first, so that in the journal the start time applies to every part that
-    /// is left.
+    /// Fails the parts that are not ready, and then logs the start time. In this order, the start
+    /// time in the journal applies to every part that is left.
     fn schedule(&mut self, ready: &BTreeSet<u32>) {
         self.fail_parts_except(
             ready,
@@ -200,7 +201,8 @@ impl<E: Effects> Driver<'_, E> {
         self.effects.log(Event::Scheduled { start_at });
     }
 
-    /// The other runs keep their places in the hosts' queues.
+    /// Aborts the ready runs, so that other tasks can use their resources. The runs that are still
+    /// queued keep their places.
     fn yield_resources(&mut self) {
         for (part, on) in self.ready_attempts() {
             self.abort((part, on));
@@ -212,9 +214,9 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    fn fail_parts_except(&mut self, kept: &BTreeSet<u32>, failure: &Failure) {
+    fn fail_parts_except(&mut self, spared: &BTreeSet<u32>, failure: &Failure) {
         let waiting = self.effects.record().waiting().clone();
-        for &part in waiting.difference(kept) {
+        for &part in waiting.difference(spared) {
             if !self.is_open(part) {
                 continue;
             }

@@ -54,7 +54,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use mesh30k_ledger::types::{Hash, NetworkKind, NodeId, SpanMs};
 use mesh30k_types::failure::Failure;
 
-use self::attempt::{Attempt, Wish};
+use self::attempt::{Attempt, RunIntent};
 use self::collect::Obtained;
 pub use self::effects::{Completion, Effects, FetchError, Funds, PaymentEffects, Stored};
 pub use self::ending::{Losses, losses_in_restart};
@@ -71,8 +71,8 @@ use crate::spec::group::Barrier;
 use crate::spec::secrets::Secrets;
 use crate::status::Stage;
 
-/// The start of a run is stored once it has run for this long. That of a shorter one follows from
-/// its delivery.
+/// A run's start is logged once it has run for this long. The start of a shorter run is derived
+/// from its delivery.
 const LONG_RUN_MS: u64 = 1_000;
 
 /// Runs one task.
@@ -83,7 +83,7 @@ pub struct Driver<'a, E: Effects> {
     kind: NetworkKind,
     secrets: Secrets,
     state: State,
-    /// Only a task with `together` uses these two.
+    /// `barrier` and `start_time` are used only by a task with `together`.
     barrier: Barrier,
     start_time: StartTime,
     targets: Vec<Target>,
@@ -336,7 +336,7 @@ impl<'a, E: Effects> Driver<'a, E> {
                 self.place(part, placement, "")?;
             }
             Action::Resume(on, order) => self.resume(part, &Target::resumed(on, order))?,
-            Action::Withdraw(on) => self.wish((part, on), Wish::Withdraw),
+            Action::Withdraw(on) => self.set_intent((part, on), RunIntent::Withdraw),
             Action::Stop(on) => {
                 self.abort((part, on));
                 let detail = format!(

@@ -217,14 +217,15 @@ impl<E: Effects> Driver<'_, E> {
         self.effects.log(Event::PartFailed { part, failure });
     }
 
-    /// Aborts the attempts of a part, except for the one on `kept`. A verification continues, so
-    /// that a hedge does not hide a lie. Returns `false` if one does.
-    pub(super) fn abort_other_attempts(&mut self, part: u32, kept: Option<CandidateId>) -> bool {
+    /// Aborts the attempts of a part, except for the one on `spared`. A verification continues, so
+    /// that a faster hedge cannot hide a false receipt. Returns `false` if a verification
+    /// continues.
+    pub(super) fn abort_other_attempts(&mut self, part: u32, spared: Option<CandidateId>) -> bool {
         let mut are_all_aborted = true;
         for on in self.candidates_of(part) {
             if self.is_verifying((part, on)) {
                 are_all_aborted = false;
-            } else if Some(on) != kept {
+            } else if Some(on) != spared {
                 self.abort((part, on));
             }
         }

@@ -50,7 +50,7 @@ struct Progress {
     began: TimeMs,
     retries: u32,
     refusals: u32,
-    /// Why the payment has last had to wait.
+    /// The latest reason why the payment had to wait.
     obstacle: Option<Failure>,
 }
 
@@ -145,13 +145,14 @@ impl<E: Effects> Driver<'_, E> {
 
         for (tab, (invoice, stage)) in begun {
             match stage {
-                // Another escrow may have paid it in the records that are lost.
+                // The journal may have lost records, and another escrow in those may have paid it.
                 Stage::New if self.effects.check_may_pay().is_err() => {
                     let failure = Failure::unavailable("the payment was interrupted");
                     self.effects.log(Event::PaymentFailed { tab, failure });
                     continue;
                 }
-                // The payment would otherwise wait for as long as a wrong clock was ahead.
+                // The clock was set back. Log the signature again with the current time, or the
+                // payment would wait until the clock catches up.
                 Stage::Signed(opening) if opening.signed_at > self.effects.system_time() => {
                     let escrow = opening.escrow;
                     self.effects.log(Event::EscrowSigned { tab, escrow });
@@ -202,7 +203,8 @@ impl<E: Effects> Driver<'_, E> {
             }
         });
 
-        // A host that has gone is still paid, for one receipt at a time.
+        // If the host gives no valid sum, for example because it is offline, pay one receipt at a
+        // time.
         let oldest = receipts.first().copied();
         match (
             checked,
@@ -417,11 +419,11 @@ impl<E: Effects> Driver<'_, E> {
     fn on_payment_failed(&mut self, tab: TabId, failure: Failure) {
         let now = self.effects.now();
         let progress = self.payments.progress(tab, now);
-        let may_pass = matches!(
+        let is_transient = matches!(
             failure.code,
             FailureCode::Unavailable | FailureCode::Frozen | FailureCode::Internal
         );
-        progress.refusals = progress.refusals.saturating_add((!may_pass).into());
+        progress.refusals = progress.refusals.saturating_add((!is_transient).into());
 
         let is_hopeless =
             progress.refusals >= REFUSALS_MAX || now.since_ms(progress.began) > KEEP_MS;

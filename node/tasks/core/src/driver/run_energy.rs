@@ -10,8 +10,8 @@ const POWER_W_MAX: u64 = 20_000;
 /// A task may be this much older than it seems, because the requester's clock can be set back.
 const CLOCK_STEP_MS: u64 = 60_000;
 
-/// The most that one run can have used. Totals last for ever, so a host's figures count only up to
-/// these.
+/// The most that one run can have used. A host's figures are capped at these, because one absurd
+/// report would distort the totals permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunBounds {
     pub wall_us: u64,

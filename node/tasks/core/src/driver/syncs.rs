@@ -34,8 +34,9 @@ impl Syncs {
         self.requested
     }
 
-    /// Returns whether a sync must start now.
-    const fn start(&mut self) -> bool {
+    /// Marks the requested sync as started if none is in progress. Returns whether the caller must
+    /// now perform it.
+    const fn start_if_due(&mut self) -> bool {
         let is_due = self.started == self.finished && self.requested > self.started;
         if is_due {
             self.started = self.requested;
@@ -82,10 +83,10 @@ impl<E: Effects> Driver<'_, E> {
 
     /// Starts the requested syncs. Orders have their own, so that no large output delays them.
     pub(super) fn start_syncs(&mut self) {
-        if self.journal_syncs.start() {
+        if self.journal_syncs.start_if_due() {
             self.effects.sync_journal();
         }
-        if self.result_syncs.start() {
+        if self.result_syncs.start_if_due() {
             self.unsynced.syncing = std::mem::take(&mut self.unsynced.runs);
             let outputs = std::mem::take(&mut self.unsynced.outputs);
             self.effects.sync_results(outputs);

@@ -23,13 +23,13 @@ pub const LONG_POLL_MS: u64 = 30_000;
 const UNPOLLED_MS: u64 = 3 * LONG_POLL_MS;
 /// How long a grant waits for a run to claim it.
 pub const GRANT_MS: u64 = 5_000;
-/// The resources wait for a run's inputs and environment for a tenth of the time that the
-/// reservation has waited, within these bounds. So a machine that took hours to empty is not filled
-/// again because of a short download.
+/// Granted resources are held for a run that still prepares its inputs and environment for a tenth
+/// of the time that the reservation waited, within these bounds. So a machine that took hours to
+/// empty is not filled again because of a short download.
 const PREPARATION_MIN_MS: u64 = 2_000;
 const PREPARATION_MAX_MS: u64 = 600_000;
-/// A requester's unclaimed grants may delay others for a twentieth of the time, after a burst of
-/// 15 s.
+/// Rate limit on wasted grants: a requester's unclaimed grants may delay others for 1/20 of the
+/// time, after a burst of 15 s.
 const WASTE_FACTOR: u64 = 20;
 const DEBT_MAX_MS: u64 = 15_000 * WASTE_FACTOR;
 

@@ -1,8 +1,8 @@
-//! The impedance of a stranger's host, as one requester believes it.
+//! A requester's own estimate of an untrusted host's impedance (expected time until ready).
 //!
 //! A host on a public network can claim to be near, fast and idle. So the requester measures the
-//! round trip itself, and believes the longer of the wait that the host admits and the wait that it
-//! has observed there. A claim can lose a host its place, but never win it one.
+//! round trip itself, and uses the longer of the wait that the host reports and the wait that it
+//! has observed there. A host's claim can lower its rank, but never raise it.
 
 use hashlink::LruCache;
 use mesh30k_ledger::types::{NodeId, TimeMs};

@@ -14,7 +14,8 @@ use crate::spec::Prefer;
 
 /// Maximum number of remote candidates of one task.
 pub const CANDIDATES_MAX: usize = 32;
-/// The places that are kept for hosts with neither a bond nor a record, so that they can earn one.
+/// Shortlist places that are reserved for hosts with neither a bond nor a track record, so that
+/// they can build one.
 const NEWCOMER_PLACES: usize = 4;
 /// The smallest bond with which a host counts as bonded.
 const BOND_MIN: Uftns = Uftns::ftns(10);
@@ -41,9 +42,9 @@ impl Standing {
 /// Returns the indices of up to 32 agents to survey. `ranked` has the host of each agent, best
 /// agent first.
 ///
-/// The places go in turn to known-good hosts, to bonded hosts and, with [`Prefer::Green`], to the
-/// cleanest attested hosts. Four places are kept for newcomers. Other hosts get the places that
-/// remain, and further agents of the same hosts come last.
+/// The places go round-robin to known-good hosts, to bonded hosts and, with [`Prefer::Green`], to
+/// the cleanest attested hosts. Four places are reserved for newcomers. Other hosts get the places
+/// that remain, and further agents of the same hosts come last.
 pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
     let mut seen = BTreeSet::new();
     let (mut hosts, further): (Vec<_>, Vec<_>) = ranked
@@ -63,7 +64,7 @@ pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
         clean,
     ];
 
-    let in_turn = (0..CANDIDATES_MAX).flat_map(|turn| {
+    let round_robin = (0..CANDIDATES_MAX).flat_map(|turn| {
         groups
             .iter()
             .filter_map(move |group| group.get(turn).copied())
@@ -74,7 +75,7 @@ pub fn shortlist(ranked: &[Standing], prefer: Prefer) -> Vec<usize> {
 
     let mut chosen = BTreeSet::new();
     let order = newcomers
-        .chain(in_turn)
+        .chain(round_robin)
         .chain(&hosts)
         .chain(&further)
         .map(|(index, _)| *index);

@@ -101,7 +101,8 @@ impl Trust {
         by_price.max(by_history).clamp(floor, CERTAIN_PPM)
     }
 
-    /// Returns whether the host needs no probation. One lie ends that for good.
+    /// Returns whether the host needs no probation: it is an operator's, and has never been caught
+    /// lying.
     pub fn is_vouched_for(&self, owner: HostOwner) -> bool {
         owner == HostOwner::Operator && self.lied.is_none()
     }

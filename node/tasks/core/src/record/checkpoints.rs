@@ -1,5 +1,6 @@
-//! The checkpoints of a task's parts. A part continues from the one with the most progress. That may
-//! be torn, so the part also keeps the one before it, and the last confirmed one.
+//! The checkpoints of a task's parts. A part continues from the one with the most progress. That
+//! checkpoint may be torn (copied in the middle of a save), so the part also keeps the one before
+//! it, and the last confirmed one.
 
 use mesh30k_ledger::types::{SpanMs, TimeMs, plain_line};
 use mesh30k_types::checkpoint::{Checkpoint, MARKER};
@@ -9,7 +10,7 @@ use crate::status::Stage;
 
 /// Maximum number of distinct warnings that a task keeps.
 const WARNINGS_MAX: usize = 8;
-/// Maximum length of a warning that may contain a host's words.
+/// Maximum length of a warning that may contain text from a host.
 const WARNING_CHARS_MAX: usize = 400;
 
 /// The checkpoints that one part keeps.
@@ -25,7 +26,8 @@ pub(super) struct PartCheckpoints {
 #[derive(Clone, Copy, Debug)]
 struct Doubt {
     progress_ms: u64,
-    /// Its user may read the warning days later, so newer checkpoints do not replace this one.
+    /// The checkpoint before the unconfirmed one. Newer checkpoints do not replace it, because the
+    /// user may read the warning days later.
     previous: Option<Checkpoint>,
 }
 
@@ -38,10 +40,11 @@ impl TaskRecord {
     /// Returns the checkpoint before the last unconfirmed one from which a part has continued, or
     /// else the one before its latest.
     pub fn previous_checkpoint(&self, part: u32) -> Option<Checkpoint> {
-        let kept = self.checkpoints.get(&part)?;
-        kept.doubt
+        let checkpoints = self.checkpoints.get(&part)?;
+        checkpoints
+            .doubt
             .and_then(|doubt| doubt.previous)
-            .or(kept.previous)
+            .or(checkpoints.previous)
     }
 
     /// Returns a part's last confirmed checkpoint.
@@ -51,22 +54,28 @@ impl TaskRecord {
 
     /// Returns the checkpoints that a part keeps. One may occur twice.
     pub fn checkpoints_of(&self, part: u32) -> impl Iterator<Item = Checkpoint> {
-        let kept = self.checkpoints.get(&part).copied().unwrap_or_default();
-        let before_doubt = kept.doubt.and_then(|doubt| doubt.previous);
-        [kept.latest, kept.previous, kept.confirmed, before_doubt]
-            .into_iter()
-            .flatten()
+        let checkpoints = self.checkpoints.get(&part).copied().unwrap_or_default();
+        let before_doubt = checkpoints.doubt.and_then(|doubt| doubt.previous);
+        [
+            checkpoints.latest,
+            checkpoints.previous,
+            checkpoints.confirmed,
+            before_doubt,
+        ]
+        .into_iter()
+        .flatten()
     }
 
     /// Returns the checkpoints that all parts keep, each with its part.
     pub fn checkpoints(&self) -> impl Iterator<Item = (u32, Checkpoint)> {
-        self.checkpoints
-            .keys()
-            .flat_map(move |&part| self.checkpoints_of(part).map(move |kept| (part, kept)))
+        self.checkpoints.keys().flat_map(move |&part| {
+            self.checkpoints_of(part)
+                .map(move |checkpoint| (part, checkpoint))
+        })
     }
 
-    /// Returns whether a checkpoint would replace the part's. A host that was away may return with
-    /// an older one.
+    /// Returns whether `checkpoint` has more progress than the part's current one. A host that was
+    /// offline may return with an older one.
     pub fn is_newer_checkpoint(&self, part: u32, checkpoint: &Checkpoint) -> bool {
         self.waiting.contains(&part)
             && self
@@ -83,10 +92,12 @@ impl TaskRecord {
 
     /// Returns whether a warning is new, and the task has room for it.
     pub fn takes_warning(&self, warning: &str) -> bool {
-        self.warnings.len() < WARNINGS_MAX && !self.warnings.iter().any(|known| known == warning)
+        self.warnings.len() < WARNINGS_MAX
+            && !self.warnings.iter().any(|existing| existing == warning)
     }
 
-    /// Says where the files are of a part that was between two runs when the task ended.
+    /// Returns a warning about how to get the files of a part that had only a checkpoint when the
+    /// task ended.
     pub(super) fn checkpoint_warning(&self) -> Option<String> {
         self.ended?;
         let has_result = |part: u32| {
@@ -102,12 +113,12 @@ impl TaskRecord {
         ))
     }
 
-    /// Says that a part has continued from an unconfirmed checkpoint, and what its user can do.
+    /// Returns a warning that a part has continued from an unconfirmed checkpoint, with what its
+    /// user can do.
     pub(super) fn unconfirmed_warning(&self) -> Option<String> {
-        let mut doubted = self
-            .checkpoints
-            .iter()
-            .filter_map(|(part, kept)| Some((part, kept.confirmed, kept.doubt?)));
+        let mut doubted = self.checkpoints.iter().filter_map(|(part, checkpoints)| {
+            Some((part, checkpoints.confirmed, checkpoints.doubt?))
+        });
         let (part, confirmed, doubt) = doubted.next()?;
         let parts = match doubted.count() {
             0 => format!("part {part}"),
@@ -140,34 +151,34 @@ impl TaskRecord {
         if !self.is_newer_checkpoint(part, &checkpoint) {
             return;
         }
-        let kept = self.checkpoints.entry(part).or_default();
-        kept.previous = kept.latest.replace(checkpoint);
+        let checkpoints = self.checkpoints.entry(part).or_default();
+        checkpoints.previous = checkpoints.latest.replace(checkpoint);
         if checkpoint.is_confirmed {
-            kept.confirmed = Some(checkpoint);
+            checkpoints.confirmed = Some(checkpoint);
         }
     }
 
     /// Notes that a new run of `part` continues from its checkpoint, if it has one.
     pub(super) fn on_continued(&mut self, part: u32) {
-        if let Some(kept) = self.checkpoints.get_mut(&part)
-            && let Some(latest) = kept.latest.filter(|latest| !latest.is_confirmed)
+        if let Some(checkpoints) = self.checkpoints.get_mut(&part)
+            && let Some(latest) = checkpoints.latest.filter(|latest| !latest.is_confirmed)
         {
-            kept.doubt = Some(Doubt {
+            checkpoints.doubt = Some(Doubt {
                 progress_ms: latest.progress_ms,
-                previous: kept.previous,
+                previous: checkpoints.previous,
             });
         }
     }
 
     /// Drops the checkpoints of a part that has succeeded, except those that a warning offers.
     pub(super) fn drop_checkpoints(&mut self, part: u32) {
-        if let Some(kept) = self.checkpoints.remove(&part)
-            && kept.doubt.is_some()
+        if let Some(checkpoints) = self.checkpoints.remove(&part)
+            && checkpoints.doubt.is_some()
         {
             let offered = PartCheckpoints {
                 latest: None,
                 previous: None,
-                ..kept
+                ..checkpoints
             };
             self.checkpoints.insert(part, offered);
         }

@@ -49,7 +49,8 @@ pub struct Submission {
     pub submitter: Caller,
     /// What the submitter's token was charged in advance.
     pub advance: Uftns,
-    /// The name of that token, which outlives its revocation. An attached agent's calls have none.
+    /// The name of the submitter's token. It is kept after the token is revoked. An attached
+    /// agent's calls have none.
     pub token_name: Option<AgentName>,
 }
 
@@ -205,8 +206,8 @@ pub enum Event {
         on: CandidateId,
         running_ms: u64,
     },
-    /// The current runs of a gang's waiting parts start at this time, and no other run ever does.
-    /// It is on disk before any host hears of it.
+    /// Sets the start time of a gang. It applies only to the current runs of the waiting parts. The
+    /// event is on disk before any host learns the time.
     Scheduled {
         start_at: MeshTimeUs,
     },

@@ -1,4 +1,4 @@
-//! What a host's lie means for its unverified results, which are *suspect* from then on.
+//! Handles a host that was caught lying. Its unverified results are *suspect* from then on.
 //!
 //! A running task runs its suspect parts again. A task that has ended, or that must not repeat a
 //! part, keeps them and names them in a warning.
@@ -23,7 +23,8 @@ pub(super) fn repeats_suspect_parts(submission: &Submission) -> bool {
 }
 
 /// Returns the warning for the task that has caught `host`, or `None` if no other task keeps a
-/// suspect result. `tasks` are the [descriptions](TaskRecord::describe_suspect_parts) of those.
+/// suspect result. `tasks` are the [descriptions](TaskRecord::describe_suspect_parts) of the tasks
+/// that do.
 pub fn warning_about_other_tasks(host: NodeId, tasks: &[String]) -> Option<String> {
     (!tasks.is_empty()).then(|| {
         format!(

@@ -107,7 +107,7 @@ pub struct TaskRecord {
     /// An upper bound on what the jobs' model calls have cost. Each call has a bill of its own.
     model_calls_cost: Uftns,
     mandate: Option<Mandate>,
-    /// Its costs include only what the ledger has paid.
+    /// The stored bill. Its costs include only what the ledger has paid, and not the open tabs.
     bill: Bill,
     tabs: Tabs,
     /// The parts whose results this node has neither computed nor checked, with their hosts.
@@ -538,7 +538,8 @@ impl TaskRecord {
         }
     }
 
-    /// `origin` is the run that computed the result, in this task or in an earlier one.
+    /// Records a part's result, and adds it to the bill. `origin` is the run that computed the
+    /// result, in this task or in an earlier one.
     fn on_finished(&mut self, at: TimeMs, part: u32, origin: Option<PartRun>, result: PartResult) {
         match result.run {
             Some(run) => {
@@ -608,7 +609,8 @@ impl TaskRecord {
     fn on_ended(&mut self, at: TimeMs, state: TaskState, failure: Option<Failure>) {
         let stage = match state {
             TaskState::Queued | TaskState::Running => return,
-            // To a person, a task has failed if a required part has.
+            // The timeline shows a task as failed if a required part has failed, even if it is
+            // `Done`.
             TaskState::Done if self.parts_failed() > 0 && !self.has_met_minimum() => Stage::Failed,
             TaskState::Done => Stage::Done,
             TaskState::Failed | TaskState::Damaged => Stage::Failed,

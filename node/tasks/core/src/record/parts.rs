@@ -32,8 +32,8 @@ pub enum PartState {
     Failed(Box<Failure>),
 }
 
-/// What a free order took from its host's offer. With it, the run can be followed while the host
-/// makes no offers.
+/// The details that a free order copied from its host's offer. They let this node follow the run
+/// after a restart, even if the host makes no offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreeOrder {
     pub agent: Option<AgentId>,
@@ -144,7 +144,7 @@ impl TaskRecord {
                 .any(PartState::is_stopped)
                 .then(|| Failure::incomplete("a part was stopped"))
         };
-        let first = self
+        let first_failure = self
             .parts
             .iter()
             .find_map(PartState::failure)
@@ -158,12 +158,12 @@ impl TaskRecord {
                 self.parts.len(),
                 group.minimum
             );
-            return (!group.is_met()).then(|| Failure::new(first.code, detail));
+            return (!group.is_met()).then(|| Failure::new(first_failure.code, detail));
         }
 
         Some(match self.parts.len() {
-            1 => first,
-            parts => first.context(format_args!(
+            1 => first_failure,
+            parts => first_failure.context(format_args!(
                 "no result for {} of {parts} parts",
                 self.parts_left()
             )),
@@ -321,9 +321,9 @@ impl TaskRecord {
         !self.is_read && self.results().any(|(part, _)| !self.is_output_read(part))
     }
 
-    /// Returns whether an event belongs in the journal. Hosts may interrupt a part without end, so
-    /// only its first placements do. If the node restarts after more than these, the part starts
-    /// again.
+    /// Returns whether an event belongs in the journal. Hosts may interrupt a part indefinitely, so
+    /// only its first 1,000 placements are stored. If the node restarts after more placements than
+    /// that, the part starts again.
     pub fn must_store(&self, event: &Event) -> bool {
         let placements = |part: u32| {
             self.histories
@@ -335,8 +335,8 @@ impl TaskRecord {
             Event::Running { part, .. } | Event::Abandoned { part, .. } => {
                 placements(part) <= STORED_PLACEMENTS_MAX
             }
-            // Hosts can fail runs without end. A restart forgets the emissions of those beyond this
-            // limit.
+            // Hosts can fail runs indefinitely. After a restart, the emissions of runs beyond this
+            // limit are forgotten.
             Event::ExtraRun { .. } => {
                 (self.bill.extra_runs as usize)
                     < self
@@ -390,7 +390,10 @@ impl TaskRecord {
     }
 
     pub(super) fn on_doubted(&mut self, at: TimeMs, part: u32, result: PartResult) {
-        let Some(run) = result.run.filter(|_| self.waiting.contains(&part)) else {
+        if !self.waiting.contains(&part) {
+            return;
+        }
+        let Some(run) = result.run else {
             return;
         };
         let detail = format!("another host must confirm the failure on node {}", run.host);
@@ -400,7 +403,7 @@ impl TaskRecord {
 
     pub(super) fn on_part_failed(&mut self, at: TimeMs, part: u32, failure: Failure) {
         if self.waiting.contains(&part) {
-            // The end of a task with one part says the same.
+            // With a single part, the task's final timeline entry already has the failure.
             if self.parts.len() > 1 {
                 self.note(at, Some(part), Stage::Failed, failure.to_string());
             }
@@ -466,8 +469,8 @@ impl TaskRecord {
         });
     }
 
-    /// Patience with a silent host grows with the age of its run. A user who retries must not wait
-    /// that long again.
+    /// Treats a part's runs as ordered at `at`. The timeout for a silent host grows with the age of
+    /// its run, and a user who retries should not wait that long again.
     fn reset_ages(&mut self, at: TimeMs, part: u32) {
         let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else {
             return;

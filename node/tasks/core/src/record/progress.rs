@@ -11,11 +11,11 @@ use mesh30k_types::output::Exit;
 use super::{PartState, TaskRecord};
 use crate::status::{PartStatus, PartTime, TaskProgress};
 
-/// A time without any run counts against the pace only up to this length. A longer one is a freeze,
-/// a wait in the queue or an outage, which says nothing about the remaining parts.
+/// Idle time between results counts towards the pace only up to this length. A longer gap is a
+/// freeze, a wait in the queue or an outage, which says nothing about the remaining parts.
 const IDLE_MAX_MS: u64 = 10_000;
-/// A longer gap between a run's start and its delivery, beyond its run time, means that the
-/// delivery was late.
+/// The longest plausible setup time. If the time from a run's start to its delivery exceeds its run
+/// time by more, the delivery was late.
 const SETUP_MAX_MS: u64 = 10_000;
 /// The last parts have no estimate once one of them has exceeded the longest finished part by this
 /// much.
@@ -247,15 +247,17 @@ impl TaskRecord {
         }
     }
 
-    /// The driver may still have a run of a part that has ended.
+    /// Returns a part's live run, unless the part or the task has ended. The driver may still have
+    /// a run then.
     fn live_run(&self, part: u32, live: &LiveRuns) -> Option<LiveRun> {
-        live.0
-            .get(&part)
-            .copied()
-            .filter(|_| self.ended.is_none() && self.waiting.contains(&part))
+        if self.ended.is_some() || !self.waiting.contains(&part) {
+            return None;
+        }
+        live.0.get(&part).copied()
     }
 
-    /// Once the task has ended, its open parts no longer wait for anything.
+    /// Returns the status to display. Once the task has ended, a queued part is shown as
+    /// unfinished.
     const fn shown(&self, status: PartStatus) -> PartStatus {
         match status {
             PartStatus::Queued if self.ended.is_some() => PartStatus::Unfinished,

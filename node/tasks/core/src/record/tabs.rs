@@ -17,7 +17,7 @@ use crate::order::RunId;
 use crate::safeguard::Safeguard;
 use crate::status::{Bill, Stage};
 
-/// Identifies the charges that one receipt can stand for.
+/// Identifies a group of charges that can be paid with one aggregated receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TabId {
     pub host: NodeId,
@@ -47,7 +47,7 @@ pub struct Charge {
 /// What one payment pays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invoice {
-    /// It stands for as many of the tab's oldest charges as it has runs.
+    /// The receipt to pay. It covers the tab's oldest `report.runs` charges.
     pub receipt: TaskReceipt,
     /// The escrow's reserve for the carbon charge, the premium and the royalty.
     pub reserve: Uftns,
@@ -215,7 +215,7 @@ impl TaskRecord {
         })
     }
 
-    /// A run is charged once, however often its host delivers it.
+    /// Adds a charge to its tab. A run is charged once, however often its host delivers it.
     pub(super) fn on_charged(&mut self, at: TimeMs, charge: &Charge) {
         let report = &charge.receipt.report;
         let key = (report.host, charge.part, charge.attempt);
@@ -264,7 +264,8 @@ impl TaskRecord {
         }
     }
 
-    /// Without a `settlement`, the charges count with their expected costs.
+    /// Moves the invoiced charges from a tab to the bill. Without a `settlement`, they count with
+    /// their expected costs.
     pub(super) fn on_paid(
         &mut self,
         at: TimeMs,

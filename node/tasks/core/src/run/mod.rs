@@ -22,8 +22,8 @@
 //!   message only delays.
 //! - Batches are numbered within a [`Session`]. A host ignores a batch that a later one has
 //!   overtaken, so an order never revives a run that was released or withdrawn.
-//! - A host that restarts, or sees a new session, begins a new [`Epoch`]. The link then names its
-//!   runs again.
+//! - A host that restarts, or sees a new session, begins a new [`Epoch`]. The link then asks for
+//!   all of its runs again.
 //!
 //! # Invariants
 //! - A run ends only by itself, or by a command of its requester, or [`KEEP_MS`] after it was last

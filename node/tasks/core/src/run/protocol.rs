@@ -18,8 +18,8 @@ pub const COMMANDS_MAX: usize = 512;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
 pub struct Session(pub u64);
 
-/// Identifies what a host knows about a session. In a new epoch, it reports only the runs that are
-/// named again.
+/// Identifies a host's state for a session. After the epoch changes, the host reports a run only
+/// once the requester has sent another command for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Epoch(pub u64);
 

@@ -35,7 +35,8 @@ const STRAGGLER_MS_MIN: u64 = 2_000;
 
 /// A candidate that is busy or unreachable gets no part for this long.
 const PAUSE_MS: u64 = 250;
-/// The pause grows to this share of the time for which the candidate has refused, up to a maximum.
+/// The pause grows to the time for which the candidate has been refusing, divided by this, up to
+/// [`PAUSE_MS_MAX`].
 const PAUSE_DIVISOR: u64 = 40;
 const PAUSE_MS_MAX: u64 = 5_000;
 /// After this wait, a queued part moves to an idle candidate even if that one seems slower.
@@ -43,8 +44,8 @@ const QUEUE_WAIT_MS: u64 = 1_000;
 /// A task waits this long for a preferred candidate that only refuses, and then also uses the next
 /// best.
 const PREFERENCE_WAIT_MS: u64 = 10_000;
-/// A slot gets short parts for about this much time, plus as many round trips as pass between a
-/// result and the arrival of the next order.
+/// Pipelining window: a slot gets enough short parts to be busy for `WINDOW_MS`, plus
+/// [`WINDOW_ROUND_TRIPS`] round trips, which pass between a result and the next order's arrival.
 const WINDOW_MS: u64 = 100;
 const WINDOW_ROUND_TRIPS: u64 = 3;
 /// Even an empty part takes a slot for about this long.
@@ -124,7 +125,8 @@ struct Load {
     running: u32,
     /// Moving average of the run time of this task's parts.
     part_ms: Option<u64>,
-    /// The same as the host has reported it. Unlike an observed time, it excludes the queue.
+    /// Moving average of the run time that the host reports. Unlike an observed time, it excludes
+    /// queueing.
     reported_ms: Option<u64>,
     paused_until: TimeMs,
     /// The first refusal since the candidate's last result.
@@ -152,7 +154,8 @@ impl Candidate {
     }
 
     /// Returns how long a survey that has found this candidate waits for others. A quick survey
-    /// waits as long as the task would wait here, so that a near, full host hides no far, idle one.
+    /// waits as long as the task would queue on this candidate. Otherwise a nearby, full host would
+    /// win over a distant, idle one that answers later.
     pub fn survey_wait_ms(&self, is_quick: bool) -> u64 {
         if is_quick {
             self.wait_ms.clamp(SURVEY_WAIT_MS_MIN, SURVEY_WAIT_MS_MAX)
@@ -318,8 +321,8 @@ impl Scheduler {
         })
     }
 
-    /// Returns whether a task still waits for a candidate, which it does until the candidate has
-    /// only refused for 10 s.
+    /// Returns whether a candidate still counts as working. It stops counting once it has done
+    /// nothing but refuse for 10 s.
     pub fn is_working(&self, candidate: &Candidate, now: TimeMs) -> bool {
         self.load(candidate)
             .refusing_since
@@ -501,7 +504,8 @@ impl Scheduler {
             .unwrap_or(0);
         let part_ms = self.part_ms(candidate);
 
-        // The work of others may be much longer than this task's parts.
+        // Until this candidate has delivered, use its expected wait, because other requesters' jobs
+        // may be much longer than this task's parts.
         let wait_ms = if load.part_ms.is_some() {
             0
         } else {

@@ -94,8 +94,8 @@ impl Avoidance {
             .is_none_or(|refusals| refusals.retry_at <= now)
     }
 
-    /// Returns whether a candidate has ever refused a part. A part must not leave a queue in order
-    /// to try it again.
+    /// Returns whether a candidate has ever refused a part. A queued part is never moved to such a
+    /// candidate.
     pub(crate) fn has_refused(&self, part: u32, on: CandidateId) -> bool {
         self.parts
             .get(&part)

@@ -17,18 +17,19 @@ use crate::schedule::CandidateId;
 
 /// Maximum number of parts that a host on probation is running or is suspected of having failed.
 const TRIAL_PARTS: u32 = 4;
-/// A host is filled once a part has run for this long there, and twice as long as its slowest
-/// failure.
+/// A host on probation may get more than [`TRIAL_PARTS`] once a part has run there for this long,
+/// and for twice as long as its slowest failure.
 const TRIAL_MS: u64 = 3_000;
-/// This many failures in a row put a host back on probation. If other hosts confirm as many, the
-/// inputs are bad.
+/// This many consecutive failures put a host back on probation. If other hosts confirm this many
+/// failures, the inputs are at fault, and the host is trusted.
 const STREAK: u32 = 3;
 /// Maximum number of hosts whose opinion a part gets.
 const OPINIONS_MAX: usize = 3;
-/// A queue may outlast a repair, so a broken host gets one more of its tasks after this time.
+/// A broken host gets one more task (a *parole*) after this time, because it may have been repaired
+/// while the queue drains.
 const PAROLE_MS: u64 = 600_000;
-/// That time doubles with each trial, up to this limit, because a trial on the only host fails its
-/// task.
+/// [`PAROLE_MS`] doubles with each parole, up to this limit, because a failed parole on the only
+/// host fails its task.
 const PAROLE_MS_MAX: u64 = 8 * PAROLE_MS;
 
 /// What one task, or one class of queued tasks, has learned about its hosts.
@@ -69,7 +70,8 @@ impl Probation {
         let evidence = self.evidence(on);
         let trial_ms = TRIAL_MS.max(evidence.slowest_failure_ms.saturating_mul(2));
         let seems_healthy = evidence.refuted == 0 && evidence.longest_run_ms >= trial_ms;
-        // Hosts that all wait for second opinions must still give them to each other.
+        // A part that needs a second opinion is always admitted. Otherwise, hosts that have all
+        // reached their limit could never review each other's failures.
         if self.is_trusted(on) || seems_healthy || self.suspects.contains_key(&part) {
             return true;
         }
@@ -125,8 +127,8 @@ impl Probation {
         let evidence = self.hosts.entry(on).or_default();
         evidence.failures = evidence.failures.saturating_add(1);
         evidence.slowest_failure_ms = evidence.slowest_failure_ms.max(run_ms);
-        // There may be no other host to refute the failure, and this one has been refuted often
-        // enough.
+        // A host that fails on parole is broken again at once, because there may be no other host
+        // to refute the failure.
         if evidence.paroles > 0 {
             evidence.refuted = evidence.refuted.max(TRIAL_PARTS);
         }

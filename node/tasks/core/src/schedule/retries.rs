@@ -106,8 +106,9 @@ impl Retries {
         }
     }
 
-    /// Tells `recent` that `on` has delivered a part, and which other agents have failed it. Those
-    /// failures count only now, because until a part has a result, its input may be their cause.
+    /// Tells `recent` that `on` has delivered a part, and which other agents have failed it. Their
+    /// failures count only now, because until the part succeeds somewhere, its input may be at
+    /// fault.
     pub fn report_result(
         &mut self,
         part: u32,

@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 pub const GROUP_PARTS_MAX: usize = 1_024;
 /// Once the minimum is ready, the others get this much longer.
 const GRACE_MS: u64 = 3_000;
-/// How long too few ready parts keep their resources, before jitter. It grows, for the sake of busy
-/// pools.
+/// How long the ready parts hold their resources while too few parts are ready, before jitter. It
+/// grows with each yield, so that a gang can still gather in a busy pool.
 const HOLD: Backoff = Backoff::from_millis(4_000, 300_000);
-/// Gangs that have yielded come back further apart than they left, so that one finds the hosts
-/// free.
+/// Multiplies the jitter of the backoff after a yield. Competing gangs then return further apart
+/// than they left, so that one of them finds the hosts free.
 const BACKOFF_JITTER_FACTOR: u64 = 3;
 /// The time for the requester and the hosts to pass the decision on.
 const LEAD_MS_MIN: u64 = 500;
@@ -26,7 +26,7 @@ const LEAD_MS_MIN: u64 = 500;
 const LEAD_ROUND_TRIPS: u64 = 3;
 /// The decision is synced before it is sent, and may have to wait for a sync that is running.
 const LEAD_SYNCS: u64 = 2;
-/// A longer sync was a stall, which says nothing about the next one.
+/// Cap on the expected sync time. A longer sync was a stall, which says nothing about the next one.
 const SYNC_MS_MAX: u64 = 4_000;
 
 /// What a group has achieved so far.

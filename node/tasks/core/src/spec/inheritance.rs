@@ -57,7 +57,8 @@ impl From<InheritanceError> for Failure {
 }
 
 impl PartDirs {
-    /// A part whose name is not a relative path is identified by its index.
+    /// Returns the directories of a part. For example, the part `data/a.csv` has `data/` and
+    /// `data/part-a.csv/`. A part whose name is not a relative path is identified by its index.
     pub fn new(part: u32, name: &str) -> Self {
         let name = if check_path(name).is_ok() { name } else { "" };
         let (shared, file) = name
@@ -158,7 +159,7 @@ impl<'a> WrittenFiles<'a> {
             (None, None) => (path.to_owned(), [&dirs.own, path].concat()),
         };
 
-        count(&mut self.bytes, &own, &entry)?;
+        add_listing_bytes(&mut self.bytes, &own, &entry)?;
         self.versions.entry(shared).or_default().push((own, entry));
         Ok(())
     }
@@ -172,11 +173,12 @@ impl<'a> WrittenFiles<'a> {
         inherited: &Tree,
         started_ns: i64,
     ) -> Result<(Tree, PathSample), InheritanceError> {
-        let kept = inherited
+        let unchanged = inherited
             .timed_entries()
             .filter(|(path, _)| !self.versions.contains_key(*path));
-        let mut entries: BTreeMap<_, _> =
-            kept.map(|(path, entry)| (path.to_owned(), entry)).collect();
+        let mut entries: BTreeMap<_, _> = unchanged
+            .map(|(path, entry)| (path.to_owned(), entry))
+            .collect();
 
         // The clock may have been set back since the dependencies started.
         let earlier = inherited.timed_entries().filter_map(|(_, (_, time))| time);
@@ -241,13 +243,17 @@ pub fn merge(
 fn tree_of(entries: &BTreeMap<String, TimedEntry>) -> Result<Tree, InheritanceError> {
     let mut bytes = size_of::<u32>();
     for (path, (entry, _)) in entries {
-        count(&mut bytes, path, entry)?;
+        add_listing_bytes(&mut bytes, path, entry)?;
     }
     Ok(Tree::with_times(entries)?)
 }
 
 /// Adds an entry and its time to the size of a listing.
-fn count(bytes: &mut usize, path: &str, entry: &TreeEntry) -> Result<(), InheritanceError> {
+fn add_listing_bytes(
+    bytes: &mut usize,
+    path: &str,
+    entry: &TreeEntry,
+) -> Result<(), InheritanceError> {
     *bytes = bytes.saturating_add(encode(&(path, entry, Some(0_i64))).len());
     if *bytes > TREE_BYTES_MAX {
         Err(InheritanceError::TooMany)

@@ -1,8 +1,8 @@
 //! The storage quota of one token.
 //!
 //! A blob counts only while the blob store must keep it, so a person never has to delete anything.
-//! The store does not report when that ends. The quota therefore keeps an upper bound, and asks the
-//! store when that reaches the limit.
+//! The store does not report when a blob becomes evictable. The quota therefore keeps an upper
+//! bound, and recounts only when that bound reaches the limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -15,7 +15,7 @@ use crate::protocol::InputTree;
 
 /// Maximum duration of one call of a tool. It allows 4 GiB of packages at 5 Mbit/s.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
-/// The place of a Python that the host lacks, relative to the prefix.
+/// The directory for a Python that the host lacks, relative to the prefix.
 const BASE_PYTHON: &str = ".python";
 
 /// Copies the wheels that the requester has sent to where the requirements file names them.
@@ -47,7 +47,7 @@ pub(super) async fn copy_wheels(
 }
 
 pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failure> {
-    // Without a slash, micromamba takes it for the name of an environment.
+    // Without a slash, micromamba treats the prefix as the name of an environment.
     let prefix = format!("./{PREFIX}");
     if let Some(pip) = &lock.pip {
         install_wheels(session, pip, &prefix).await?;
@@ -72,8 +72,8 @@ pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failur
     Ok(())
 }
 
-/// Creates a virtual environment. uv runs its interpreter, so that cannot be the one from a peer's
-/// conda packages.
+/// Creates a virtual environment and installs the wheels. uv runs the environment's interpreter, so
+/// that must not come from a peer's conda packages.
 async fn install_wheels(session: &Session, pip: &PipLock, prefix: &str) -> Result<(), Failure> {
     let python = base_python(session, pip, prefix).await?;
     session
@@ -116,10 +116,12 @@ async fn base_python(session: &Session, pip: &PipLock, prefix: &str) -> Result<S
         python_patch_min: patch,
         ..
     } = pip;
-    let place = format!("{prefix}/{BASE_PYTHON}");
-    let python = session.trusted_python(&version.to_string(), &place).await?;
-    // One from conda-forge is the latest.
-    if *patch == 0 || python.starts_with(&place) {
+    let python_dir = format!("{prefix}/{BASE_PYTHON}");
+    let python = session
+        .trusted_python(&version.to_string(), &python_dir)
+        .await?;
+    // A Python that was just installed from conda-forge has the latest patch release.
+    if *patch == 0 || python.starts_with(&python_dir) {
         return Ok(python);
     }
 
@@ -129,7 +131,7 @@ async fn base_python(session: &Session, pip: &PipLock, prefix: &str) -> Result<S
         return Ok(python);
     }
     let range = format!(">={version}.{patch},<{version}.999");
-    session.trusted_python(&range, &place).await
+    session.trusted_python(&range, &python_dir).await
 }
 
 async fn install_conda(session: &Session, lock: &Lock, prefix: &str) -> Result<(), Failure> {

@@ -160,9 +160,9 @@ impl Cache {
             state.ready.retain(|entry| entry.key != victim);
         }
 
-        let kept: BTreeSet<_> = state.ready.iter().map(|entry| entry.key).collect();
+        let ready_keys: BTreeSet<_> = state.ready.iter().map(|entry| entry.key).collect();
         for path in &paths {
-            if key_of(path).is_none_or(|key| !kept.contains(&key)) {
+            if key_of(path).is_none_or(|key| !ready_keys.contains(&key)) {
                 discard(path);
             }
         }
@@ -210,8 +210,8 @@ impl Cache {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         let (sender, receiver) = watch::channel(None);
-        while let Some(known) = self.look_up_or_enter(key, &sender)? {
-            if let Some(outcome) = known.wait().await {
+        while let Some(lookup) = self.look_up_or_enter(key, &sender)? {
+            if let Some(outcome) = lookup.wait().await {
                 return outcome;
             }
         }
@@ -246,15 +246,16 @@ impl Cache {
             .ok_or_else(|| Failure::unavailable("the build of the environment was interrupted"))?
     }
 
-    /// Returns `None` if the key is unknown. It then has the pending build of `sender`.
+    /// Looks up a key. If it is unknown, registers `sender` as its pending build and returns
+    /// `None`.
     fn look_up_or_enter(
         &self,
         key: Hash,
         sender: &watch::Sender<Outcome>,
     ) -> Result<Option<Lookup>, Failure> {
         let mut state = self.state();
-        if let Some(known) = self.look_up(&mut state, key) {
-            return Ok(Some(known));
+        if let Some(lookup) = self.look_up(&mut state, key) {
+            return Ok(Some(lookup));
         }
         if state.pending.len() >= PENDING_MAX {
             return Err(Failure::busy(format!(
@@ -298,12 +299,12 @@ impl Cache {
         unwanted: impl Future<Output = ()>,
     ) -> Result<Option<Prefix>, Failure> {
         let dir = self.entry_dir(key);
-        let in_turn = async {
+        let queued_build = async {
             let permit = self.builds.acquire().await.map_err(io::Error::other)?;
             remove(dir.clone()).await?;
             Ok::<_, Failure>((permit, build.await))
         };
-        let Some(finished) = unless(unwanted, in_turn).await else {
+        let Some(finished) = unless(unwanted, queued_build).await else {
             tracing::debug!(%key, "dropped a build that no job waits for");
             leases.closed().await;
             remove(dir).await?;
@@ -432,7 +433,7 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
             continue;
         }
 
-        // It may also have entries that not even their owner can read.
+        // An image may also have entries that not even their owner can read.
         let needed_mode = if metadata.is_dir() { 0o500 } else { 0o400 };
         if metadata.mode() & needed_mode != needed_mode {
             fs::set_permissions(&path, Permissions::from_mode(metadata.mode() | needed_mode))?;

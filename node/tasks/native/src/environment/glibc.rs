@@ -8,7 +8,8 @@ use mesh30k_types::failure::Failure;
 
 const SYMBOL_VERSION: &[u8] = b"\0GLIBC_2.";
 
-/// `None` if the library is in none of the usual places. The loader then reports a mismatch.
+/// The minor version of this machine's glibc, or `None` if the library is in none of the usual
+/// places. The loader then reports any mismatch.
 static OWN_MINOR: LazyLock<Option<u8>> = LazyLock::new(|| {
     let debian = format!("/lib/{ARCH}-linux-gnu/libc.so.6");
     [debian.as_str(), "/lib64/libc.so.6", "/usr/lib/libc.so.6"]

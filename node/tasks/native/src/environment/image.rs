@@ -56,7 +56,8 @@ impl Environments {
     pub async fn unpack(&self, image: &Environment, trees: TreeSource) -> Result<Prefix, Failure> {
         self.check_image(image).await?;
         let listing = image.lock.hash;
-        // The same bytes as a lock file must not name the same entry.
+        // Use a separate hash domain, so that a lock file with the same bytes gets another cache
+        // entry.
         let key = Hash::derive("mesh30k image v1", &[listing.as_bytes()]);
         let this = self.clone();
         let build = move |dir: PathBuf, lease: WriteLease| async move {

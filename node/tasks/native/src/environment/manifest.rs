@@ -182,7 +182,8 @@ fn is_name(item: &str) -> bool {
         && !item.contains(['@', '$'])
 }
 
-/// A `#` inside a word is no comment, as in `git+https://a.org/b#subdirectory=c`.
+/// Removes a trailing comment. A `#` inside a word does not start one, as in
+/// `git+https://a.org/b#subdirectory=c`.
 fn without_comment(line: &str) -> &str {
     let start = line
         .match_indices('#')

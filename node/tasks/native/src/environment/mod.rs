@@ -162,8 +162,8 @@ impl Environments {
         self.check(environment).await?;
 
         let key = environment.lock.hash;
-        if let Some(known) = self.cache.get(key)
-            && let Some(outcome) = known.wait().await
+        if let Some(lookup) = self.cache.get(key)
+            && let Some(outcome) = lookup.wait().await
         {
             return outcome;
         }

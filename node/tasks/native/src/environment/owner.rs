@@ -8,7 +8,7 @@ use std::{env, fs, io};
 
 use mesh30k_types::failure::Failure;
 
-/// The starts of the names of the variables that a download inherits, in any case.
+/// Name prefixes of the variables that a download inherits, compared case-insensitively.
 const INHERITED: [&str; 17] = [
     "HTTP_PROXY",
     "HTTPS_PROXY",
@@ -101,10 +101,10 @@ impl Owner {
     pub(super) async fn find(self: &Arc<Self>, manager: Manager) -> Result<PathBuf, Failure> {
         let owner = Arc::clone(self);
         let name = manager.name();
-        let found = tokio::task::spawn_blocking(move || owner.search(name))
+        let path = tokio::task::spawn_blocking(move || owner.search(name))
             .await
             .map_err(io::Error::other)?;
-        found.ok_or_else(|| {
+        path.ok_or_else(|| {
             let website = manager.website();
             Failure::declined(format!(
                 "the environment needs {name}, which is not on the node's PATH; see {website}"

@@ -221,7 +221,8 @@ async fn solve_pip(
     Ok(lock)
 }
 
-/// uv exits with 1 if there is no solution, and with 2 after any other error.
+/// Returns uv's stdout if it has succeeded. uv exits with 1 if there is no solution, and with 2
+/// after any other error.
 pub(super) fn uv_stdout(output: &ToolOutput) -> Result<String, Failure> {
     match output.exit {
         Exit::Code(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),

@@ -144,7 +144,7 @@ impl Session {
         let installed = self.download(Manager::Micromamba, &args).await;
         installed.map_err(|failure| failure.context(format!("cannot install Python {version}")))?;
 
-        // Both record the address of the owner's mirror.
+        // Remove both directories, because they record the address of the owner's mirror.
         cache::remove(self.dir.join(place).join("conda-meta")).await?;
         cache::remove(self.dir.join(PACKAGES)).await?;
         Ok(format!("{place}/bin/python3"))

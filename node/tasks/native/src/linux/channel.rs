@@ -28,13 +28,13 @@ pub(super) struct Channel {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Wanted {
     pub(super) is_suspended: bool,
-    /// Set if the node has suspended or resumed the part since the supervisor last looked.
+    /// Set if the node has suspended or resumed the part since the supervisor last checked.
     pub(super) has_toggled: bool,
     pub(super) is_stopped: bool,
     pub(super) start_at: Option<BootTimeUs>,
-    /// Set until the node has got the portal's socket.
+    /// Set until the helper has sent the portal's socket to the node.
     pub(super) needs_portal: bool,
-    /// Set if the submitter has used a tunnel since the supervisor last looked.
+    /// Set if the submitter has used a tunnel since the supervisor last checked.
     pub(super) was_used: bool,
 }
 

@@ -1,5 +1,5 @@
 //! The timed start of a held part. The supervisor enforces the part's limits until shortly before
-//! T.
+//! the start time.
 //!
 //! The part waits in the shell of [`mesh30k_platform::launch`], which also describes the messages
 //! on their socket.
@@ -16,7 +16,8 @@ use super::channel::Channel;
 use super::sys;
 use crate::protocol::Reply;
 
-/// From this long before T, the helper only waits. It is longer than the supervisor's tick.
+/// From this long before the start time, the helper does nothing but wait. It is longer than the
+/// supervisor's tick.
 const COUNTDOWN: Duration = Duration::from_millis(150);
 
 /// A part whose sandbox exists, but whose program has not started.
@@ -47,13 +48,14 @@ impl Hold {
         self.shell.as_fd()
     }
 
-    /// Tells the node once the part is ready. Blocks through the start if T is near.
+    /// Tells the node once the part is ready. If the start time is near, blocks until the program
+    /// has started.
     pub(super) fn advance(mut self, channel: &Channel) -> Result<Step, Failure> {
         if sys::is_readable(&self.shell, Duration::ZERO)? {
             if self.is_ready {
                 return Err(not_started(&LaunchError::Exited));
             }
-            if self.has_closed()? {
+            if self.receive_is_eof()? {
                 return Ok(Step::Unusable);
             }
             channel.send(&Reply::Ready)?;
@@ -65,8 +67,8 @@ impl Hold {
             return Ok(Step::Waiting(self));
         };
 
-        // After the start time, the node sends only suspensions and stops, so any request cancels
-        // the start.
+        // Once the node has sent the start time, it sends only suspensions and stops. So any
+        // request cancels the start.
         let started = match self.start(Window::opening_at(at), channel.requests.as_fd()) {
             Ok(started) => started,
             Err(LaunchError::Exec) => return Ok(Step::Unusable),
@@ -89,7 +91,7 @@ impl Hold {
             });
         }
         let started = BootTimeUs::now();
-        if self.has_closed()? {
+        if self.receive_is_eof()? {
             Ok(started)
         } else {
             Err(LaunchError::Exec)
@@ -97,7 +99,7 @@ impl Hold {
     }
 
     /// Consumes the shell's next message. Returns `true` if the socket closed instead.
-    fn has_closed(&self) -> io::Result<bool> {
+    fn receive_is_eof(&self) -> io::Result<bool> {
         Ok((&self.shell).read(&mut [0])? == 0)
     }
 }

@@ -69,7 +69,7 @@ pub(super) enum Order {
         /// helper.
         is_visible: bool,
     },
-    /// Comes with the program's descriptors, from 0 upwards.
+    /// Starts a program. Its descriptors are sent with this order, starting with stdin.
     Spawn(Command),
 }
 
@@ -79,7 +79,7 @@ pub(super) struct Command {
     pub(super) args: Vec<Vec<u8>>,
     pub(super) env: Vec<Vec<u8>>,
     pub(super) work_dir: HostPath,
-    /// Where the ids of its processes start. Without it, they follow those of earlier processes.
+    /// Where the ids of its processes start. If `None`, they follow those of earlier processes.
     pub(super) pid_position: Option<u32>,
 }
 
@@ -141,7 +141,7 @@ pub(super) struct Setup<'a> {
     pub(super) workspace: &'a Workspace,
     pub(super) exposure: &'a Exposure,
     pub(super) bubblewrap: Option<&'a Bubblewrap>,
-    /// The file through which it enters its cgroup.
+    /// The `cgroup.procs` file through which init enters its cgroup.
     pub(super) entrance: Option<PathBuf>,
     pub(super) filter: Option<Filter>,
     pub(super) has_broker: bool,
@@ -425,7 +425,7 @@ impl Server<'_> {
     fn on_reaped(&mut self, child: &sys::Reaped, totals: &mut Totals) {
         totals.count(child);
         if let Some(mut call) = self.shells.remove(&child.pid) {
-            // This fails if the user has left.
+            // This fails if the shell's user has disconnected.
             drop(call.write_all(&[exit_of(child.status).code()]));
         }
     }
@@ -479,8 +479,8 @@ impl Server<'_> {
         Ok(streams.outer)
     }
 
-    /// Returns the new process, and whether it has executed the program. If not, its stderr says
-    /// why.
+    /// Starts a process. Returns its id, and whether it has executed the program. If not, its
+    /// stderr says why.
     #[expect(unsafe_code, reason = "the child shares this process's memory")]
     fn spawn(
         &mut self,

@@ -97,7 +97,12 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
             }
             Request::Run(launch) => {
                 channel.start_part();
-                remove(idle.take_if(|sandbox| !sandbox.suits(&launch)));
+                if !idle
+                    .as_ref()
+                    .is_some_and(|sandbox| sandbox.can_run(&launch))
+                {
+                    remove(idle.take());
+                }
                 let sandbox = match idle.take() {
                     Some(sandbox) => Ok(sandbox),
                     None => Sandbox::create(&launch),
@@ -106,8 +111,11 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
                 let outcome = match sandbox {
                     Ok(mut sandbox) => {
                         let outcome = sandbox.run(&launch, &mut channel, &mut host);
-                        idle = Some(sandbox);
-                        remove(idle.take_if(|sandbox| !sandbox.reset()));
+                        if sandbox.reset() {
+                            idle = Some(sandbox);
+                        } else {
+                            remove(Some(sandbox));
+                        }
                         outcome
                     }
                     Err(error) => Err(error.into()),

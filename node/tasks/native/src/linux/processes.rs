@@ -69,8 +69,8 @@ impl Process {
         stats.filter(is_busy).count() as u32
     }
 
-    /// Returns the path of one of its entries in `/proc`. Those of a main thread that has exited
-    /// are empty.
+    /// Returns the path of one of its entries in `/proc`. If the main thread has exited, its
+    /// entries are empty, so this uses those of another thread.
     pub(super) fn entry(&self, name: &str) -> PathBuf {
         let other_thread = self
             .is_leader_dead
@@ -206,8 +206,8 @@ pub(super) struct Worker {
     parent: i32,
 }
 
-/// Sends SIGTERM to the stopped processes below `root`, and continues them. Returns the workers,
-/// which it spares.
+/// Sends SIGTERM to the stopped processes below `root`, except for workers, and continues them all.
+/// Returns the workers.
 ///
 /// A pool or a data loader raises an error when it loses a worker, even in the middle of a save.
 pub(super) fn terminate_except_workers(root: Pid) -> Vec<Worker> {

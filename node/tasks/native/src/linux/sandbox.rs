@@ -1,7 +1,7 @@
 //! A sandbox, which runs the parts of one task one after another.
 //!
 //! Building the namespaces costs several times as much as running a short program, and copying the
-//! inputs can cost more still. So both stay for the next part, which must not be able to tell:
+//! inputs can cost more still. So both are reused for the next part, which must not notice:
 //!
 //! | What a part can leave | What happens to it |
 //! |---|---|
@@ -80,7 +80,7 @@ impl Sandbox {
         })
     }
 
-    pub(super) fn suits(&self, launch: &Launch) -> bool {
+    pub(super) fn can_run(&self, launch: &Launch) -> bool {
         launch.can_follow(&self.first)
     }
 
@@ -146,7 +146,7 @@ impl Sandbox {
 
                 init.free_memfds();
                 let [_, stderr] = &mut logs;
-                caches::settle(launch, stderr)?;
+                caches::measure_and_warn(launch, stderr)?;
                 check_disk(
                     launch,
                     ending
@@ -204,8 +204,8 @@ impl Sandbox {
         is_reset
     }
 
-    /// Ends the sandbox. Its part stays in the ranking until its files are gone, so that no other
-    /// part takes the blame.
+    /// Ends the sandbox. Its part stays in the disk ranking until its files are gone, so that no
+    /// other part is ended for the space that they use.
     pub(super) fn remove(mut self) -> io::Result<()> {
         self.end_init()?;
         self.workspace.remove()
@@ -294,8 +294,8 @@ fn wait_until_wanted(launch: &Launch, channel: &mut Channel) -> Result<(), Failu
     }
 }
 
-/// Fails if a full disk may have changed the program's exit or its files, which then say nothing
-/// about the job.
+/// Fails if a full disk may have affected the program's exit or its files. The failure is then the
+/// host's, not the job's.
 fn check_disk(launch: &Launch, has_succeeded: bool) -> Result<(), Failure> {
     let harmful = if has_succeeded {
         Level::Exhausted

@@ -26,11 +26,10 @@ use crate::enforcement::Confinement;
 use crate::grants::{Grants, SocketCall, SocketSource};
 use crate::protocol::{Access, HostPath};
 
-/// The starts of the paths of GPU devices: NVIDIA, ROCm, WSL, and the render nodes that Vulkan
-/// uses.
+/// The path prefixes of GPU devices: NVIDIA, ROCm, WSL, and the render nodes that Vulkan uses.
 const GPU_DEVICES: [&str; 4] = ["/dev/nvidia", "/dev/kfd", "/dev/dxg", "/dev/dri/renderD"];
-/// The limit of a server with a memory limit, because the kernel's buffers do not count as its
-/// memory.
+/// The descriptor limit of a server that has a memory limit. The kernel's buffers do not count as
+/// the server's memory, so this bounds them.
 const DESCRIPTORS_MAX: u64 = 256;
 
 #[expect(unsafe_code, reason = "it runs code between `fork` and `exec`")]

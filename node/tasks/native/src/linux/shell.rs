@@ -1,4 +1,4 @@
-//! The command and the streams of a further program that init starts for a job's submitter.
+//! The command and the streams of a shell that init starts in a running job for its submitter.
 
 use std::io;
 use std::os::fd::OwnedFd;

@@ -59,7 +59,8 @@ pub(super) struct Init {
     /// After this time, the sandbox may expose secrets that are newer than its rules.
     expires_at: Duration,
     affinity: Option<CpuSet>,
-    /// Whether the node has the portal. Its late orders must not reach another part.
+    /// Whether the node has the portal. If so, the sandbox is not reused, because a late order must
+    /// not reach another part.
     is_portal_lent: bool,
     pub(super) commands: Commands,
 }
@@ -107,7 +108,8 @@ impl Init {
         channel: &mut Channel,
     ) -> Result<Self, Failure> {
         let explain = |error: io::Error| match error.kind() {
-            // A passing fault must not select a weaker confinement.
+            // Report a transient fault as a failure, so that it does not select a weaker
+            // confinement.
             ErrorKind::WouldBlock | ErrorKind::OutOfMemory => {
                 Failure::failed(format!("cannot start a sandbox: {error}"))
             }
@@ -383,7 +385,7 @@ fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
     let mut env: BTreeMap<&str, OsString> = ["HOME", "TMPDIR"]
         .map(|name| (name, temp_dir.clone().into()))
         .into();
-    // Unlike `PWD`, the second one stays when the job changes its directory.
+    // Unlike `PWD`, `MESH30K_WORK_DIR` stays the same when the job changes its directory.
     env.extend(["PWD", "MESH30K_WORK_DIR"].map(|name| (name, work_dir.as_os_str().to_owned())));
     if launch.confinement == Confinement::Landlock {
         // Java ignores TMPDIR.
@@ -412,8 +414,10 @@ fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
             .map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat())
             .collect(),
         work_dir,
-        pid_position: pids::position(launch)
-            .filter(|_| launch.confinement == Confinement::Bubblewrap),
+        pid_position: match launch.confinement {
+            Confinement::Bubblewrap => pids::position(launch),
+            Confinement::Landlock | Confinement::Unconfined => None,
+        },
     }
 }
 
@@ -450,11 +454,10 @@ impl Commands {
         index: usize,
     ) -> Result<PathBuf, NotFound<'a>> {
         let name = launch.args.get(index).map_or("", String::as_str);
-        let search_path = launch
-            .env
-            .get("PATH")
-            .filter(|_| !name.contains('/'))
-            .map_or(".", String::as_str);
+        let search_path = match launch.env.get("PATH") {
+            Some(path) if !name.contains('/') => path.as_str(),
+            _ => ".",
+        };
         let key = (name.to_owned(), search_path.to_owned());
         if let Some(path) = self.0.get(&key) {
             return Ok(path.clone());
@@ -505,7 +508,8 @@ impl Commands {
             .or_else(|| candidates.iter().find(is_visible))
             .ok_or(NotFound(name))?;
 
-        // The inputs may differ for the next part.
+        // Cache the result only if it does not depend on the inputs, which may differ for the next
+        // part.
         if candidates
             .iter()
             .all(|path| !on_host(path).starts_with(&work_dir))

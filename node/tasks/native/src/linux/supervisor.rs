@@ -67,7 +67,7 @@ pub(super) struct Ending {
     pub(super) totals: Totals,
 }
 
-/// What watches the files of a running part.
+/// The components that watch the files of a running part.
 pub(super) struct Files<'a> {
     pub(super) workspace: &'a Workspace,
     pub(super) meter: &'a DiskMeter,
@@ -173,7 +173,8 @@ struct Supervisor<'a> {
 enum Phase {
     #[default]
     Running,
-    /// The part must end, but its program may be saving a checkpoint, which SIGTERM would tear.
+    /// The part must end, but its program may be saving a checkpoint, which SIGTERM would
+    /// interrupt.
     AwaitingSave(Grace),
     /// The part must end, but no process has got SIGTERM yet. The program is just starting, or has
     /// just ended.
@@ -191,7 +192,7 @@ enum Phase {
 }
 
 struct CleanStop {
-    /// Those that have not got SIGTERM yet.
+    /// The workers that have not got SIGTERM yet.
     workers: Vec<Worker>,
     /// Set once all processes have ended by themselves.
     exit: Option<Exit>,
@@ -221,7 +222,7 @@ impl Phase {
 #[derive(Default)]
 struct State {
     phase: Phase,
-    /// The time for which the part has run. The paces use this clock.
+    /// The time for which the part has run. Each [`Pace`] uses this clock.
     active: Duration,
     /// The part of `active` before the start of a held part. It does not count against the time
     /// limit.
@@ -236,7 +237,8 @@ struct State {
     /// The run time at the last report of the usage.
     reported: Duration,
     excess_samples: u32,
-    /// The processes of an interactive job that the kernel has killed, and that its user knows of.
+    /// How many processes of an interactive job the kernel has killed, as already reported to its
+    /// user.
     oom_kills: u64,
     /// By how much RSS exceeded PSS when we last measured both.
     double_counted_bytes: u64,
@@ -244,7 +246,7 @@ struct State {
     /// The growth of its files on the disk that counts against its limit.
     files: Usage,
     memory_file_bytes: u64,
-    /// Its files and logs, as the other parts know them.
+    /// The size of its files and logs, as last published in the [`Ranking`].
     published: Usage,
     /// Whether it has grown at the last measurement, or at any time during a shortage.
     is_growing: bool,
@@ -260,7 +262,7 @@ struct State {
 }
 
 impl State {
-    fn count(&mut self, totals: Totals) {
+    fn record_totals(&mut self, totals: Totals) {
         self.reaped_cpu_us = totals.cpu_us;
         self.peak_memory_bytes = self.peak_memory_bytes.max(totals.peak_memory_bytes);
     }
@@ -278,7 +280,7 @@ struct Sample {
 
 impl Sample {
     fn of(init: Pid) -> Self {
-        // In the other order, a process that ends meanwhile would count twice.
+        // Read init first. In the other order, a process that ends meanwhile would count twice.
         let init_process = Process::read(init.as_raw_pid());
         let processes = processes::list(init);
         let wants_core = processes
@@ -316,13 +318,14 @@ impl Pace {
         pause_max: Duration,
         measure: impl FnOnce() -> T,
     ) -> Option<T> {
-        (now >= self.due_at).then(|| {
-            let before = sys::time(ClockId::ThreadCPUTime);
-            let result = measure();
-            let cost = sys::time(ClockId::ThreadCPUTime).saturating_sub(before);
-            self.due_at = now + pause_max.min(cost * factor);
-            result
-        })
+        if now < self.due_at {
+            return None;
+        }
+        let before = sys::time(ClockId::ThreadCPUTime);
+        let result = measure();
+        let cost = sys::time(ClockId::ThreadCPUTime).saturating_sub(before);
+        self.due_at = now + pause_max.min(cost * factor);
+        Some(result)
     }
 }
 
@@ -350,7 +353,7 @@ impl Supervisor<'_> {
             if has_report && let Some(exit) = self.read_report()? {
                 return Ok(exit);
             }
-            if let Some(exit) = self.obey_node()? {
+            if let Some(exit) = self.apply_node_requests()? {
                 return Ok(exit);
             }
 
@@ -418,24 +421,19 @@ impl Supervisor<'_> {
             }
         };
 
-        self.state.count(totals);
-        if let Some(stop) = self
-            .state
-            .clean_stop
-            .as_mut()
-            .filter(|_| is_clean.is_some())
+        self.state.record_totals(totals);
+        if is_clean.is_some()
+            && let Some(stop) = &mut self.state.clean_stop
         {
             stop.exit = Some(exit.clone());
         }
 
         // A program that ends in its grace period reports the reason for which it was warned.
         let is_warned = matches!(self.state.phase, Phase::Warned(_));
-        let exit = self
-            .state
-            .phase
-            .cause()
-            .filter(|_| is_warned)
-            .unwrap_or(exit);
+        let exit = match &self.state.phase {
+            Phase::Warned(grace) => grace.exit.clone(),
+            _ => exit,
+        };
 
         if let Some(is_clean) = is_clean {
             self.init.earlier_cpu_us += totals.cpu_us;
@@ -549,8 +547,8 @@ impl Supervisor<'_> {
         Ok(())
     }
 
-    /// Kills the processes that have outlived the program for too long. Their files may be
-    /// incomplete, so it says that.
+    /// Kills the processes that have outlived the program for too long. Reports that on stderr,
+    /// because their files may be incomplete.
     fn kill_lingering(&mut self) -> io::Result<()> {
         let state = &mut self.state;
         let Phase::Lingering(Grace { exit, ends_at }) = &state.phase else {
@@ -628,8 +626,9 @@ impl Supervisor<'_> {
             .is_some_and(|init| !init.revents().is_empty()))
     }
 
-    /// Returns the part's exit if it must be killed at once.
-    fn obey_node(&mut self) -> Result<Option<Exit>, Failure> {
+    /// Applies the node's stop and suspension requests. Returns the part's exit if it must be
+    /// killed at once.
+    fn apply_node_requests(&mut self) -> Result<Option<Exit>, Failure> {
         self.channel.update()?;
         let wanted = self.channel.wanted;
 
@@ -718,7 +717,7 @@ impl Supervisor<'_> {
         self.measure_cpu(&sample);
         let processes = sample.processes;
 
-        let counted = now.saturating_sub(self.state.held + self.starved());
+        let counted = now.saturating_sub(self.state.held + self.starved_time());
         if self
             .launch
             .limits
@@ -793,11 +792,7 @@ impl Supervisor<'_> {
 
     /// Warns an interactive job that nobody uses, and later stops it.
     fn check_idle(&mut self) -> io::Result<()> {
-        let Some(idle) = self
-            .idle
-            .as_mut()
-            .filter(|_| matches!(self.state.phase, Phase::Running))
-        else {
+        let (Some(idle), Phase::Running) = (&mut self.idle, &self.state.phase) else {
             return Ok(());
         };
 
@@ -830,7 +825,7 @@ impl Supervisor<'_> {
 
     /// Estimates how long a foreign part has waited for the owner's programs, which always come
     /// first.
-    fn starved(&self) -> Duration {
+    fn starved_time(&self) -> Duration {
         let used = Duration::from_micros(self.state.sampled_cpu_us);
         if self.launch.is_foreign {
             self.state.runnable.saturating_sub(used)

@@ -21,7 +21,7 @@ pub(super) const DEFAULT_PATH: &str =
 /// NVIDIA's images expect the driver in these directories.
 const DRIVER_LIBRARY_DIR: &str = "/usr/local/nvidia/lib64";
 const DRIVER_PROGRAM_DIR: &str = "/usr/local/nvidia/bin";
-/// The starts of the names of the libraries that must have the version of the kernel's driver.
+/// The name prefixes of the libraries whose version must match the kernel's driver.
 const DRIVER_LIBRARIES: [&str; 5] = [
     "libcuda.so",
     "libcudadebugger.so",
@@ -42,7 +42,7 @@ impl Runner {
         timeout: Duration,
         lease: WriteLease,
     ) -> Result<Result<u64, UnpackError>, Failure> {
-        let mut launch = self.launch(self.machine().await?, false)?;
+        let mut launch = self.base_launch(self.machine().await?, false)?;
         let layer = HostPath(std::path::absolute(layer)?);
         launch.image = Some(ImageUse::Unpack {
             root: HostPath(root.to_owned()),
@@ -55,7 +55,7 @@ impl Runner {
         let output = Box::pin(self.capture(launch, Some(lease))).await?;
         match output.exit {
             Exit::Code(0) => Ok(borsh::from_slice(&output.stdout)?),
-            // The usual texts recommend options of a job, which do not apply to the unpacker.
+            // The usual messages recommend options of a job, which do not apply to the unpacker.
             Exit::TimeLimit => Err(Failure::failed("unpacking timed out; use a smaller image")),
             Exit::OutOfMemory { .. } => Err(Failure::failed(
                 "unpacking ran out of memory; use fewer files",

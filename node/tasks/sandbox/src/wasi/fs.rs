@@ -163,7 +163,9 @@ impl FileSystem {
             };
         }
 
-        if let Some(ino) = at.ino.filter(|_| at.has_trailing_slash) {
+        if at.has_trailing_slash
+            && let Some(ino) = at.ino
+        {
             self.entries(ino)?;
         }
         Ok(at)
@@ -212,7 +214,7 @@ impl FileSystem {
         require(is_directory || !to.has_trailing_slash, Errno::Notdir)?;
 
         // A directory cannot move into itself.
-        let mut ancestor = Some(to.dir).filter(|_| is_directory);
+        let mut ancestor = is_directory.then_some(to.dir);
         while let Some(dir) = ancestor {
             fuel.charge(fuel::ITEM, 1)?;
             require(dir != ino, Errno::Inval)?;

@@ -29,7 +29,7 @@ pub(super) struct BacklogHandle {
     occupancy: Arc<Mutex<Occupancy>>,
     /// The loop holds this while it starts tasks.
     starting: Arc<tokio::sync::Mutex<()>>,
-    /// Pauses take turns, so that the loop never waits for more than one.
+    /// Serialises the pauses, so that the loop never waits for more than one.
     pausing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -123,7 +123,7 @@ impl BacklogHandle {
         self.send(Command::Push(task, admission));
     }
 
-    /// Gives a task the turn back that it had before a restart.
+    /// Restores the turn that a task had before a restart.
     pub(super) fn resume(&self, task: &Task) -> HeldTurn {
         let submission = &task.0.task.submission();
         self.send(Command::Resumed(task.clone()));
@@ -144,9 +144,10 @@ impl BacklogHandle {
         self.send(Command::Cancel(sequence));
     }
 
-    /// Starts no task while `work` runs, so `work` must not wait at the gate.
+    /// Runs `work` while the backlog starts no task. Every caller waits meanwhile, so `work` is
+    /// exempt from the API's [`gate`].
     pub(super) async fn paused<T>(&self, work: impl Future<Output = T>) -> T {
-        let _turn = self.pausing.lock().await;
+        let _pausing = self.pausing.lock().await;
         let _paused = self.starting.lock().await;
         gate::exempt(work).await
     }
@@ -195,8 +196,8 @@ impl HeldTurn {
         self.backlog.send(Command::Running(self.sequence));
     }
 
-    /// Frees the class for its next task while this one is settled. A paid task keeps its turn, as
-    /// it may still owe money.
+    /// Ends the turn of a task that has ended, so that the next task of its class can start. A paid
+    /// task keeps its turn, because it may still owe money.
     pub(super) fn keep_if_paid(self) -> Option<Self> {
         (self.turn == Turn::Paid).then_some(self)
     }

@@ -60,7 +60,9 @@ impl Drop for HeldReservation {
         let context = Arc::clone(&self.context);
         let request = UnreserveRequest(self.id);
         spawn("task-release", async move {
-            context.call(host, request).await.is_ok()
+            if let Err(error) = context.call(host, request).await {
+                tracing::debug!(%host, %error, "cannot release a reservation");
+            }
         });
     }
 }

@@ -61,7 +61,8 @@ struct Service {
     /// The freeze of the whole mesh that has stopped their timeouts.
     freeze: Option<Failure>,
     classes: BTreeMap<Class, Shared>,
-    /// Each with the handle that stops its polls, if it is polled repeatedly.
+    /// The open reservations by id, each with the handle that stops its polls if it is polled
+    /// repeatedly.
     reservations: BTreeMap<u64, (HeldReservation, Option<AbortHandle>)>,
     steps: FuturesUnordered<BoxFuture<'static, Step>>,
 }
@@ -343,11 +344,11 @@ impl Service {
                 .iter()
                 .map(|target| target.candidate)
                 .collect();
-            let found = (candidates, &survey.coverage());
+            let surveyed = (candidates, &survey.coverage());
             let kind = context.services.kind();
             let hosts = Hosts::rank(
                 submission,
-                found,
+                surveyed,
                 kind,
                 &context.recent_failures(),
                 monotonic(),

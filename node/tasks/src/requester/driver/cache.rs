@@ -85,10 +85,16 @@ fn command_on_host(submission: &Submission) -> Option<String> {
 /// Returns the latest time at which a host's programs may have changed, on this node's clock.
 async fn programs_changed_at(context: &Context, host: NodeId, command: String) -> Option<TimeMs> {
     let age_ms = if host == context.services.me() {
-        context.executor.program_age_ms(command).await.ok()
+        context.executor.program_age_ms(command).await
     } else {
-        context.call(host, ProgramAgeRequest { command }).await.ok()
+        let answer = context.call(host, ProgramAgeRequest { command }).await;
+        answer.map_err(Into::into)
     };
+    let age_ms = age_ms
+        .inspect_err(
+            |error| tracing::debug!(%host, %error, "cannot get the age of a host's programs"),
+        )
+        .ok();
     tracing::debug!(%host, ?age_ms, "asked a host whether its cached results hold");
     Some(TimeMs(now().0.saturating_sub(age_ms.flatten()?)))
 }

@@ -1,5 +1,5 @@
-//! Copies the checkpoints of a run off its host. One counts only when all its files are on this
-//! node's disk.
+//! Copies the checkpoints of a run off its host. A checkpoint is recorded only when all of its
+//! files are on this node's disk.
 
 use mesh30k_blobs::{BlobError, Lease, Ticket};
 use mesh30k_tasks_core::driver::AttemptSpec;

@@ -27,7 +27,10 @@ const CLOCK_CHECK: Duration = Duration::from_secs(1);
 pub(super) async fn wait_for_clean_power(SharedTask { context, task }: &SharedTask) {
     let submission = &task.submission();
     let options = &task.submission().spec.options;
-    let Some(within_ms) = options.within_ms.filter(|_| task.record().is_deferred()) else {
+    if !task.record().is_deferred() {
+        return;
+    }
+    let Some(within_ms) = options.within_ms else {
         return;
     };
 
@@ -76,7 +79,7 @@ pub(super) async fn wait_for_clean_power(SharedTask { context, task }: &SharedTa
             }
         });
 
-        // clock.
+        // Poll the system clock, because a timer does not advance while the machine is suspended.
         while now() < next {
             sleep(CLOCK_CHECK).await;
         }
@@ -87,8 +90,8 @@ pub(super) async fn wait_for_clean_power(SharedTask { context, task }: &SharedTa
     });
 }
 
-/// Returns the hosts that green placement would use. Otherwise any host could end the wait by
-/// claiming a clean country.
+/// Returns the hosts that green placement would use: the attested ones and this node, or all if
+/// none is attested. Otherwise any host could end the wait by claiming a clean country.
 fn hosts(survey: &Survey) -> BTreeSet<NodeId> {
     let candidates = || survey.targets.iter().map(|target| target.candidate);
     let has_attested = candidates().any(|it| it.is_attested);
@@ -138,7 +141,8 @@ fn grid_of(services: &Services, host: NodeId) -> Result<Option<Grid>, StateError
     }
 
     // A forecast can be compared only with a live reading, not with an annual average.
-    if let Some(feed) = services.grid.as_ref().filter(|_| !grid.history.is_empty())
+    if !grid.history.is_empty()
+        && let Some(feed) = &services.grid
         && (host == services.me() || feed.own_zone() == Some(zone))
     {
         grid.provider_forecast = feed.forecast(now());

@@ -12,7 +12,8 @@ impl SharedTask {
     /// Bans a host that this task has caught, and makes every task distrust its unverified results.
     /// The caller saves the memory.
     pub(super) fn distrust(&self, host: NodeId) {
-        // This comes first, so that no task starts to rely on the host after it was looked at.
+        // Ban the host first, so that no task starts to rely on it after the loop below has checked
+        // that task.
         self.context.memory.on_lie(host);
         let Some(retained) = self.context.tasks.upgrade() else {
             return;

@@ -47,7 +47,7 @@ struct Entry {
     wake: Arc<Notify>,
 }
 
-/// The attempt behind a run.
+/// The attempt that follows a run, with the run's order.
 pub(crate) struct Follower {
     pub(crate) order: RunOrder,
     /// Whom the run is for, if its host is this node.
@@ -241,8 +241,12 @@ impl Context {
             self.host.set_start_times(host, times);
             return Answer::StartTimes { is_answered: true };
         }
+        let answer = self.call_within(host, times, timeout).await;
+        if let Err(error) = &answer {
+            tracing::debug!(%host, %error, "cannot send start times");
+        }
         Answer::StartTimes {
-            is_answered: self.call_within(host, times, timeout).await.is_ok(),
+            is_answered: answer.is_ok(),
         }
     }
 }

@@ -89,7 +89,7 @@ impl SharedTask {
         })
     }
 
-    /// Draws whether to verify a report.
+    /// Decides at random whether to verify a report.
     pub(super) fn is_sampled(&self, report: &TaskReport) -> Result<bool, Failure> {
         let context = &self.context;
         let ledger = context.services.ledger.reader();
@@ -126,7 +126,7 @@ impl SharedTask {
         let Work::Job(job) = &spec.work else {
             return Err(Failure::internal("only a WASI job can be verified").into());
         };
-        // No other host's result could be verified either.
+        // A refusal is fatal for the task, because no other host's result could be verified either.
         let admitted = context
             .executor
             .admit_local(&self.task.submission(), &spec.work);
@@ -159,7 +159,7 @@ impl SharedTask {
         Ok(self.stored(spec, own.output, own.exit).await)
     }
 
-    /// Avoids a host that has sent another output than it has signed, and reports it.
+    /// Bans and reports a host whose output differs from the one that it has signed.
     pub(super) fn report_forgery(&self, receipt: &TaskReceipt, found: Hash) {
         let report = &receipt.report;
         tracing::warn!(host = %report.host, "a host sent another output than it signed");

@@ -19,9 +19,9 @@ use mesh30k_types::failure::Failure;
 use super::effects::{Completion, NodeEffects};
 use crate::payment::submit;
 
-/// Part of the balance that pays for no run, so that the node can pay the fees of its payments.
+/// Part of the balance that is never spent on runs, so that the node can pay its transaction fees.
 const FEE_RESERVE: Uftns = Uftns(1_000);
-/// A host that is behind or busy is told of a payment this often, with these delays.
+/// Number of tries to notify a host of a payment. The host may be busy, or behind on the ledger.
 const SHOW_TRIES: u32 = 4;
 const SHOW_RETRY: Backoff = Backoff::from_millis(1_000, 8_000);
 
@@ -74,15 +74,20 @@ impl PaymentEffects for NodeEffects<'_> {
         let price = ledger.read(|state| {
             query::expected_price(state, &submission.payer, submission.listing, report)
         });
-        price.ok().flatten()
+        price
+            .inspect_err(|error| tracing::debug!(%error, "cannot read the expected price of a run"))
+            .ok()
+            .flatten()
     }
 
     fn waived_premium(&self, price: &Price) -> Uftns {
         let payer = self.shared.task.submission().payer;
         let ledger = self.shared.context.services.ledger.reader();
-        // The figure only informs, so a failed read must not hold up the payment.
+        // The figure is only informational, so a failed read must not hold up the payment.
         let waived = ledger.read(|state| query::waived_premium(state, &payer, price));
-        waived.unwrap_or_default()
+        waived
+            .inspect_err(|error| tracing::debug!(%error, "cannot read the waived premium"))
+            .unwrap_or_default()
     }
 
     fn is_signed(&self, receipt: &TaskReceipt) -> bool {

@@ -26,7 +26,7 @@ use crate::requester::context::Context;
 /// How long validators and the coordinator may fetch the job's files.
 const TICKET_VALID: Duration = Duration::from_secs(900);
 
-/// The case against one receipt.
+/// The evidence that one receipt is false.
 pub(crate) struct Proof<'a> {
     pub(crate) context: &'a Context,
     pub(crate) lie: FalseReceipt,
@@ -101,7 +101,7 @@ async fn prove(
     let mut answers: FuturesUnordered<_> = validators
         .0
         .iter()
-        .map(|validator| ask(context, validator, receipt, job))
+        .map(|validator| request_attestation(context, validator, receipt, job))
         .collect();
 
     let mut attestations = Vec::new();
@@ -111,10 +111,10 @@ async fn prove(
             Some(Ok(attestation)) => attestations.push(attestation),
             Some(Err(error)) => last_error = error.to_string(),
             None => {
-                let found = attestations.len();
+                let confirmed = attestations.len();
                 let quorum = validators.quorum();
                 return Err(Failure::failed(format!(
-                    "{found} validators confirmed the proof, but {quorum} are needed; {last_error}"
+                    "{confirmed} validators confirmed the proof, but {quorum} are needed; {last_error}"
                 )));
             }
         }
@@ -136,7 +136,7 @@ async fn prove(
     }
 }
 
-async fn ask(
+async fn request_attestation(
     context: &Context,
     validator: &Validator,
     receipt: &TaskReceipt,

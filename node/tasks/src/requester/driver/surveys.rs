@@ -74,14 +74,14 @@ impl DriverLoop<'_> {
         }
     }
 
-    /// Tells clients and the backlog once the task has started, and the backlog once its parts are
-    /// placed.
+    /// Reports the task's start to clients and to the backlog. Once the task's parts are placed,
+    /// also lets the next task of its class start.
     pub(super) fn report_start(&mut self, has_result: bool) {
         let has_started = has_result || self.driver.has_started();
         let is_gathering = self.task.record().is_gathering();
-        let is_news = has_started && !is_gathering && self.task.mark_started();
+        let has_just_started = has_started && !is_gathering && self.task.mark_started();
         let Some(turn) = &mut self.turn else { return };
-        if is_news {
+        if has_just_started {
             turn.on_running();
         }
 
@@ -95,7 +95,7 @@ impl DriverLoop<'_> {
         });
     }
 
-    /// The first survey does not wait for slow hosts.
+    /// Starts a survey in the background. The first survey does not wait for slow hosts.
     fn start_survey(&self, breadth: Breadth) {
         let SharedTask { context, task } = self.shared.clone();
         let is_quick = self.surveys == Surveys::First;

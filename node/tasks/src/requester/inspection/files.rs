@@ -57,9 +57,9 @@ impl Task {
         };
 
         let may_ask_host = matches!(source, None | Some(FileSource::Host));
-        let live = match run.filter(|_| may_ask_host) {
-            Some(run) => self.query_host(&run, query.clone()).await,
-            None => Ok(None),
+        let live = match run {
+            Some(run) if may_ask_host => self.query_host(&run, query.clone()).await,
+            _ => Ok(None),
         };
 
         let answer = match (live, checkpoint) {
@@ -145,8 +145,8 @@ fn query_checkpoint(
             Ok(FileAnswer::List(list.build()))
         }
         FileQuery::Read { path, offset } => {
-            let found = files.find(|(name, _)| name == path);
-            let (_, blob) = found
+            let file = files.find(|(name, _)| name == path);
+            let (_, blob) = file
                 .ok_or_else(|| Failure::declined(format!("the checkpoint has no file {path:?}")))?;
             let chunk = FileChunk::read(&File::open(lease(blob)?.path())?, *offset)?;
             // All files of one checkpoint have the same version, so a client can tell whether they

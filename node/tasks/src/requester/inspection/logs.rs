@@ -1,5 +1,5 @@
 //! The logs of a task's parts. A running part's log comes from its host, and a finished part's from
-//! its archive. Of an attempt that was stopped, the host keeps only the tails.
+//! its archive. For an attempt that was stopped, the host keeps only the tails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -29,11 +29,12 @@ use crate::services::blocking;
 
 /// Maximum number of stopped attempts whose logs one request returns.
 const STOPPED_MAX: usize = 256;
-/// Maximum number of concurrent requests for tails to one host, and the time after which it gets no
-/// further ones.
+/// Maximum number of concurrent requests for tails to one host.
 const TAIL_REQUESTS_MAX: usize = 8;
+/// After this time, a host gets no further requests for tails.
 const TAILS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Each answer holds up to 8 MiB of tails while it waits for the slowest host.
+/// Limits the concurrent reads of stopped attempts' logs. Each holds up to 8 MiB of tails while it
+/// waits for the slowest host.
 static STOPPED_READS: Queues = Queues::new(16);
 
 /// Limits the number of concurrent reads. The [`crate::gate`] does not count a request while it
@@ -192,7 +193,7 @@ impl Task {
         let requests = by_host
             .into_iter()
             .map(|(host, runs)| self.stopped_on(host, runs.into_iter().collect()));
-        for (logs, failure) in in_turn(self.submitter(), join_all(requests)).await {
+        for (logs, failure) in with_read_permit(self.submitter(), join_all(requests)).await {
             answer.logs.extend(logs);
             answer
                 .unavailable
@@ -299,7 +300,7 @@ fn too_long(host: NodeId) -> Failure {
 }
 
 /// Runs a `read` of stopped attempts' logs once its queue has room.
-async fn in_turn<T>(submitter: Caller, read: impl Future<Output = T>) -> T {
+async fn with_read_permit<T>(submitter: Caller, read: impl Future<Output = T>) -> T {
     let _permit = STOPPED_READS.of(submitter).acquire().await.ok();
     read.await
 }
@@ -363,14 +364,18 @@ mod tests {
     #[test]
     fn sleeping_host_delays_the_stopped_logs_of_tokens_but_not_of_the_owner() {
         let mut stalled: Vec<_> = (0..16)
-            .map(|_| Box::pin(in_turn(Caller::Login, pending::<()>())))
+            .map(|_| Box::pin(with_read_permit(Caller::Login, pending::<()>())))
             .collect();
         assert!(
             stalled
                 .iter_mut()
                 .all(|read| read.as_mut().now_or_never().is_none())
         );
-        let starts = |submitter| in_turn(submitter, ready(())).now_or_never().is_some();
+        let starts = |submitter| {
+            with_read_permit(submitter, ready(()))
+                .now_or_never()
+                .is_some()
+        };
         assert!(
             !starts(Caller::Login),
             "tokens have 17 reads of 8 MiB in progress"

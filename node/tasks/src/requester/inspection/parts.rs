@@ -166,11 +166,12 @@ impl Task {
                 .map(|run| context.executor.usage_of((host, *run)))
                 .collect();
         }
-        // A host that does not answer makes its parts unreachable, which tells the user more than
-        // an error here.
+        // Ignore an error. The parts on a host that does not answer are shown as unreachable, which
+        // tells the user more.
         context
             .call(host, RunUsageRequest(runs.to_vec()))
             .await
+            .inspect_err(|error| tracing::debug!(%host, %error, "cannot get the usage of runs"))
             .unwrap_or_default()
     }
 

@@ -1,5 +1,5 @@
-//! The view of the pool. Members are asked only when a client wants it, and without a transaction
-//! or a quorum.
+//! The usage of the whole pool. Members are asked directly, and only when a client requests it.
+//! That needs no transaction and no quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -96,7 +96,8 @@ impl PoolView {
         Ok(self.pool.get(self.collect(names)).await)
     }
 
-    /// Asks the same nodes for their data. Leaves out those that never run this node's native jobs.
+    /// Asks the members for their data sets, and which of `paths` exist. Leaves out the members
+    /// that never run this node's native jobs.
     pub(crate) async fn search_data(
         &self,
         paths: &[String],
@@ -121,7 +122,7 @@ impl PoolView {
             };
 
             let has_answered = answer.is_ok();
-            let (mut data_sets, found) = match answer {
+            let (mut data_sets, exists) = match answer {
                 Ok(answer) => answer,
                 Err(CallError::Refused(Failure {
                     code: FailureCode::Declined,
@@ -133,7 +134,7 @@ impl PoolView {
             data_sets.truncate(DATA_SETS_MAX);
             let paths = paths
                 .iter()
-                .zip(found)
+                .zip(exists)
                 .filter(|(_, is_found)| *is_found)
                 .map(|(path, _)| path.clone());
             Some(MemberData {
@@ -162,12 +163,12 @@ impl PoolView {
         let context = self.tasks.context();
         let view = context.services.native.view().await?;
         let data_sets = &context.executor.data_sets;
-        let found = data_sets.find(view, paths).await?;
-        Ok((data_sets.present().await, found))
+        let exists = data_sets.find(view, paths).await?;
+        Ok((data_sets.present().await, exists))
     }
 
-    /// Members stay connected to each other, so dialling one that sleeps would only delay the
-    /// answer.
+    /// Returns whether a member is connected. Members stay connected to each other, so dialling one
+    /// that is not would only delay the answer.
     fn is_connected(&self, node: NodeId) -> bool {
         let services = &self.tasks.context().services;
         services
@@ -267,7 +268,7 @@ impl PoolView {
     }
 
     async fn collect(&self, names: BTreeMap<NodeId, String>) -> PoolUsage {
-        let answers = join_all(names.keys().map(|node| self.ask(*node))).await;
+        let answers = join_all(names.keys().map(|node| self.usage_of(*node))).await;
 
         let loads = answers.iter().flatten().flat_map(|report| &report.people);
         let loads = loads.map(|(person, load)| (person.accountable(), *load));
@@ -297,7 +298,7 @@ impl PoolView {
         PoolUsage::new(machines.collect(), people)
     }
 
-    async fn ask(&self, node: NodeId) -> Result<UsageReport, NoUsage> {
+    async fn usage_of(&self, node: NodeId) -> Result<UsageReport, NoUsage> {
         let context = self.tasks.context();
         let services = &context.services;
         if node == services.me() {

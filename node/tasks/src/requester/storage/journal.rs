@@ -19,7 +19,7 @@ pub(super) type Entry = (TimeMs, Event);
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Record {
-    /// The first record. `epoch` is the one that the store had then.
+    /// The first record. `epoch` is the store's epoch at the time of the submission.
     Submission {
         epoch: Epoch,
         parts: usize,
@@ -43,10 +43,10 @@ pub(crate) struct TaskJournal {
 struct Writer {
     /// `None` once the journal is removed.
     log: Option<Log>,
-    /// The events that have happened but could not be written. They precede every later one,
-    /// because replaying a journal with a gap could pay a part twice. A task pays for nothing while
-    /// it has a backlog.
-    backlog: VecDeque<Record>,
+    /// The events that have happened but could not be written. They are written before any later
+    /// event, because replaying a journal with a gap could pay a part twice. A task makes no
+    /// payment while it has unwritten events.
+    unwritten: VecDeque<Record>,
 }
 
 impl Writer {
@@ -55,11 +55,11 @@ impl Writer {
             .log
             .as_mut()
             .ok_or(StoreError::MissingRecord { number: 0 })?;
-        // One record at a time, so that a full disk does not make each event encode the whole
-        // backlog.
-        while let Some(oldest) = self.backlog.front() {
+        // Write one record at a time. Otherwise, on a full disk, each new event would encode all
+        // unwritten events again.
+        while let Some(oldest) = self.unwritten.front() {
             log.append(std::slice::from_ref(oldest))?;
-            self.backlog.pop_front();
+            self.unwritten.pop_front();
         }
         log.append(records)
     }
@@ -167,7 +167,7 @@ impl TaskJournal {
     pub(super) fn append_eventually(&self, at: TimeMs, event: &Event) -> Result<(), StoreError> {
         let mut writer = self.writer.lock();
         writer
-            .backlog
+            .unwritten
             .push_back(Record::Event(Box::new((at, event.clone()))));
         writer.append(&[])
     }
@@ -212,7 +212,7 @@ impl TaskJournal {
             epoch,
             writer: Mutex::new(Writer {
                 log: Some(log),
-                backlog: VecDeque::new(),
+                unwritten: VecDeque::new(),
             }),
         }
     }

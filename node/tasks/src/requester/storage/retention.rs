@@ -82,9 +82,9 @@ impl RetainedTasks {
     }
 }
 
-/// Returns the tasks to forget. Each of `tasks` comes with its submitter. Those without the owner's
-/// rights have a history of their own, so that they cannot evict the owner's. The history of
-/// `caller` must leave room for the `new` task.
+/// Returns the tasks to forget. Each of `tasks` comes with its submitter. Submitters without the
+/// owner's rights share a separate history, so that they cannot evict the owner's tasks. The
+/// history of `caller` must leave room for the `new` task.
 fn sweep(
     retention: &mut Retention,
     tasks: Vec<(Retained, Caller)>,

@@ -41,16 +41,16 @@ pub(crate) struct StoredTask {
     pub(crate) secret_file: SecretFile,
     /// Held while a retry is prepared, so that only one of two begins.
     pub(crate) retrying: tokio::sync::Mutex<()>,
-    /// What a blocked task will wait for. The wait takes them.
+    /// The dependencies of a blocked task, until it begins to wait for them.
     pub(crate) dependencies: Mutex<Vec<Arc<Dependency>>>,
-    /// Alive while other tasks wait for this one.
+    /// This task as a dependency. It is alive while other tasks wait for this one.
     pub(crate) awaited: Mutex<Weak<Dependency>>,
     /// The runs of the driver's attempts, as of its last tick.
     live_runs: Mutex<Arc<LiveRuns>>,
     record: Mutex<TaskRecord>,
-    /// How much of the emissions of extra runs the ledger has been told, in micrograms. A restart
-    /// takes all for told, so that none counts twice.
-    stated_extra_ug: AtomicU64,
+    /// The emissions of extra runs that have been reported to the ledger, in micrograms. After a
+    /// restart, all earlier ones count as reported, so that none is reported twice.
+    reported_extra_ug: AtomicU64,
     queue_state: Mutex<QueueState>,
     version: watch::Sender<u64>,
     /// The version up to which [`Self::sync`] has made the events durable.
@@ -124,7 +124,7 @@ impl StoredTask {
             dependencies: Mutex::default(),
             awaited: Mutex::default(),
             live_runs: Mutex::default(),
-            stated_extra_ug: AtomicU64::new(record.bill().extra_carbon_ug),
+            reported_extra_ug: AtomicU64::new(record.bill().extra_carbon_ug),
             record: Mutex::new(record),
             queue_state: Mutex::default(),
             // Starting from the time makes the version increase across restarts, too.
@@ -151,7 +151,10 @@ impl StoredTask {
     /// carbon report.
     pub(crate) fn take_extra_ug(&self) -> u64 {
         let total_ug = self.record().bill().extra_carbon_ug;
-        total_ug.saturating_sub(self.stated_extra_ug.fetch_max(total_ug, Ordering::Relaxed))
+        total_ug.saturating_sub(
+            self.reported_extra_ug
+                .fetch_max(total_ug, Ordering::Relaxed),
+        )
     }
 
     /// Returns who waits for this task, and for how much longer.
@@ -214,9 +217,9 @@ impl StoredTask {
 
     /// Ends the protection of the checkpoints that a part no longer keeps.
     pub(crate) fn release_old_checkpoints(&self, part: u32) {
-        let kept: Vec<_> = self.record().checkpoints_of(part).collect();
+        let current: Vec<_> = self.record().checkpoints_of(part).collect();
         if let Some(protected) = self.checkpoints.lock().get_mut(&part) {
-            protected.retain(|hash, _| kept.iter().any(|kept| kept.tree.hash == *hash));
+            protected.retain(|hash, _| current.iter().any(|it| it.tree.hash == *hash));
         }
     }
 
@@ -340,11 +343,11 @@ impl StoredTask {
         self.version.subscribe()
     }
 
-    /// Waits until `found` returns a value for the record.
-    pub(crate) async fn wait_for<T>(&self, found: impl Fn(&TaskRecord) -> Option<T>) -> T {
+    /// Waits until `select` returns a value for the record.
+    pub(crate) async fn wait_for<T>(&self, select: impl Fn(&TaskRecord) -> Option<T>) -> T {
         let mut changes = self.changes();
         loop {
-            let value = found(&self.record());
+            let value = select(&self.record());
             match value {
                 Some(value) => return value,
                 // The sender is part of `self`, so the channel cannot close.

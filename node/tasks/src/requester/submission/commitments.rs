@@ -1,5 +1,5 @@
-//! What the node's tasks may still have to pay. Results come before their payments, so tasks must
-//! not count on the same balance.
+//! The amounts that the node's tasks may still have to pay. Results are delivered before they are
+//! paid, so two tasks must not both plan to spend the same balance.
 
 use std::collections::BTreeMap;
 

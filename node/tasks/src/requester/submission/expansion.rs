@@ -21,8 +21,8 @@ use crate::requester::survey::required_class;
 /// queue's limits apply.
 const COPIES_MIB_MAX: usize = 16;
 
-/// The places of a task's parts, each with the name of its agent.
-type Places = BTreeMap<CandidateId, Option<AgentName>>;
+/// The candidates that get a part, each with the name of its agent.
+type Targets = BTreeMap<CandidateId, Option<AgentName>>;
 
 /// Replaces the task's only part by labelled copies, and returns where each must run.
 pub(super) async fn expand(
@@ -32,37 +32,40 @@ pub(super) async fn expand(
     skipped_agents: &BTreeSet<AgentId>,
     caller: Caller,
 ) -> Result<Vec<CandidateId>, TaskError> {
-    let Some(template) = spec.parts.first().filter(|_| spec.options.all).cloned() else {
+    if !spec.options.all {
+        return Ok(Vec::new());
+    }
+    let Some(template) = spec.parts.first().cloned() else {
         return Ok(Vec::new());
     };
 
-    let mut places = match agents {
+    let mut targets = match agents {
         Some(query) => agents_matching(context, query).await?,
         None => members(context),
     };
-    places.retain(|place, _| {
-        place
+    targets.retain(|target, _| {
+        target
             .agent
             .is_none_or(|agent| !skipped_agents.contains(&agent))
     });
-    if places.is_empty() && !skipped_agents.is_empty() {
+    if targets.is_empty() && !skipped_agents.is_empty() {
         return Err(TaskError::NotFound(
             "--all matches no chat model; see `mesh30k model list`".to_owned(),
         ));
     }
 
-    places.retain(|place, _| spec.options.allows(place.host));
-    if places.is_empty() {
+    targets.retain(|target, _| spec.options.allows(target.host));
+    if targets.is_empty() {
         return Err(TaskError::NotFound(
             "--all matches nobody; remove --host, --local or --remote".to_owned(),
         ));
     }
-    check_copies(&template, places.len(), caller)?;
+    check_copies(&template, targets.len(), caller)?;
 
     let mut taken = BTreeSet::new();
     spec.parts.clear();
-    for (place, agent_name) in &places {
-        let member = context.name_of(place.host).replace(' ', "-");
+    for (target, agent_name) in &targets {
+        let member = context.name_of(target.host).replace(' ', "-");
         let mut name =
             agent_name.map_or_else(|| member.clone(), |agent| format!("{agent}@{member}"));
         if !taken.insert(name.clone()) {
@@ -76,9 +79,9 @@ pub(super) async fn expand(
 
     spec.check_group_size()
         .map_err(|error| TaskError::Invalid(error.to_string()))?;
-    spec.options.hosts = places.keys().map(|place| place.host).collect();
+    spec.options.hosts = targets.keys().map(|target| target.host).collect();
     spec.options.hosts.dedup();
-    Ok(places.into_keys().collect())
+    Ok(targets.into_keys().collect())
 }
 
 /// Checks that a task may have `count` copies of `template`.
@@ -99,7 +102,7 @@ fn check_copies(template: &PartSpec, count: usize, caller: Caller) -> Result<(),
     Ok(())
 }
 
-fn members(context: &Context) -> Places {
+fn members(context: &Context) -> Targets {
     let roster = context.services.ledger.reader().roster();
     roster
         .nodes
@@ -116,7 +119,7 @@ fn members(context: &Context) -> Places {
         .collect()
 }
 
-async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places, StateError> {
+async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Targets, StateError> {
     let services = &context.services;
     let me = services.me();
     let skill = query.skill.unwrap_or_default();

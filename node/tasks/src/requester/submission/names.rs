@@ -23,8 +23,8 @@ const CHOICES_MAX: usize = 8;
 /// A query that says which members may serve it.
 pub struct Narrowed {
     pub query: AgentQuery,
-    /// Continues the error that no agent is available. It is empty unless the rule has left one
-    /// out.
+    /// A suffix for the error "no agent is available". It is empty unless the rule has excluded an
+    /// agent.
     pub advice: String,
 }
 
@@ -45,7 +45,8 @@ impl Context {
         let mut others = self.claims_of_others(query).await?;
         let reach = match query.name {
             Some(name) => self.resolve_name(name, &others).await?,
-            // Each agent with the skill has a name of its own, so no allowlist speaks for the rest.
+            // The agents with this skill have different names, so one agent's allowlist cannot
+            // restrict the others.
             None if others.iter().any(|claim| !claim.is_temporary) => Reach::Permanent,
             None => Reach::Everyone,
         };
@@ -100,14 +101,14 @@ impl Context {
         name: AgentName,
         others: &[Claim],
     ) -> Result<Reach, TaskError> {
-        let known = match self.memory.reach(name) {
+        let remembered = match self.memory.reach(name) {
             Reach::Only(owner) | Reach::Provisional(owner) if self.has_left(owner)? => {
                 Reach::Everyone
             }
-            known => known,
+            remembered => remembered,
         };
         let mut reach =
-            resolve(self.own_claim(name), others, known).map_err(|Ambiguous(owners)| {
+            resolve(self.own_claim(name), others, remembered).map_err(|Ambiguous(owners)| {
                 TaskError::Conflict(format!(
                     "{} members have an agent named {name}, and a name with an allowlist is never \
                      pooled; choose one of {}, or write `{name}@*` to accept any",
@@ -138,7 +139,7 @@ impl Context {
         Some(Claim {
             owner: row.owner,
             is_restricted: is_restricted(row),
-            // A node does not treat itself as a guest.
+            // A node never treats itself as a temporary member.
             is_temporary: false,
         })
     }

@@ -11,8 +11,8 @@ use mesh30k_types::caller::Caller;
 #[derive(Clone)]
 pub struct NewTask {
     pub spec: TaskSpec,
-    /// If a token pays for it, that is charged the task's spending limit, and the task refunds the
-    /// rest.
+    /// Who submits the task. A token is charged the task's spending limit in advance, and the task
+    /// refunds what it does not spend.
     pub submitter: Caller,
     /// The contents of the blobs that `spec` names and that are not in the blob store yet.
     pub inline_inputs: Arc<[Vec<u8>]>,

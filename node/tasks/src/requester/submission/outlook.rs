@@ -25,7 +25,7 @@ pub struct Outlook {
     /// False if this node runs only those of its own parts that name it as their host.
     pub is_own_offered: bool,
     pub others: Vec<Candidate>,
-    /// The hosts whose results this node runs again without exception.
+    /// The hosts whose results this node always verifies by running them again.
     pub on_probation: BTreeSet<NodeId>,
     /// The rates for this node's account, without royalties.
     pub terms: ChargeTerms,

@@ -111,8 +111,8 @@ pub(crate) async fn lease_own_inputs(
     let token = uploader(submitter);
     let inline: BTreeSet<BlobRef> = inline.iter().map(Lease::blob).collect();
     let is_own = |blob: &BlobRef| inline.contains(blob) || context.uploads.owns(token, blob);
-    // One error for both cases, without a hash, so that it does not reveal which files other people
-    // have.
+    // Use the same error, without a hash, for a missing blob and for someone else's. Otherwise it
+    // would reveal which files other people have.
     let not_uploaded = || {
         TaskError::NotFound(
             "an input of the task was not uploaded with this token, or has been evicted; upload it \

@@ -8,37 +8,37 @@ use mesh30k_types::caller::Caller;
 use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
 
 /// One lock for each task id that is being submitted.
-pub(crate) struct Turns {
+pub(crate) struct SubmissionLocks {
     ids: parking_lot::Mutex<BTreeMap<Hash, Weak<Mutex<()>>>>,
-    /// Limits the concurrent submissions of tokens and logins. The first byte of the id selects the
-    /// place.
-    places: [Mutex<()>; 256],
+    /// Lock stripes that limit the concurrent submissions of tokens and logins. The first byte of
+    /// the id selects the stripe.
+    stripes: [Mutex<()>; 256],
 }
 
 /// The right to submit one id. Dropping it lets the next submission proceed.
-pub(crate) struct Turn<'a> {
+pub(crate) struct SubmissionGuard<'a> {
     _id: OwnedMutexGuard<()>,
-    _place: Option<MutexGuard<'a, ()>>,
+    _stripe: Option<MutexGuard<'a, ()>>,
 }
 
-impl Turns {
+impl SubmissionLocks {
     pub(crate) fn new() -> Self {
         Self {
             ids: parking_lot::Mutex::default(),
-            places: std::array::from_fn(|_| Mutex::default()),
+            stripes: std::array::from_fn(|_| Mutex::default()),
         }
     }
 
-    /// Waits for a submission's turn. The owner waits only for submissions with the same id.
-    pub(crate) async fn take(&self, id: Hash, submitter: Caller) -> Turn<'_> {
-        let place = if submitter.has_owner_rights() {
+    /// Locks an id for one submission. The owner waits only for submissions with the same id.
+    pub(crate) async fn lock(&self, id: Hash, submitter: Caller) -> SubmissionGuard<'_> {
+        let stripe = if submitter.has_owner_rights() {
             None
         } else {
-            Some(self.places[usize::from(id.0[0])].lock().await)
+            Some(self.stripes[usize::from(id.0[0])].lock().await)
         };
-        Turn {
+        SubmissionGuard {
             _id: self.lock_of(id).lock_owned().await,
-            _place: place,
+            _stripe: stripe,
         }
     }
 
@@ -62,25 +62,25 @@ mod tests {
 
     #[test]
     fn owner_waits_only_for_the_same_id() {
-        let turns = Turns::new();
+        let turns = SubmissionLocks::new();
         let mut similar = Hash::ZERO;
         similar.0[1] = 1;
         let of_token = turns
-            .take(Hash::ZERO, Caller::Login)
+            .lock(Hash::ZERO, Caller::Login)
             .now_or_never()
             .unwrap();
-        assert!(turns.take(similar, Caller::Owner).now_or_never().is_some());
-        assert!(turns.take(similar, Caller::Login).now_or_never().is_none());
+        assert!(turns.lock(similar, Caller::Owner).now_or_never().is_some());
+        assert!(turns.lock(similar, Caller::Login).now_or_never().is_none());
         assert!(
             turns
-                .take(Hash::ZERO, Caller::Owner)
+                .lock(Hash::ZERO, Caller::Owner)
                 .now_or_never()
                 .is_none()
         );
         drop(of_token);
         assert!(
             turns
-                .take(Hash::ZERO, Caller::Owner)
+                .lock(Hash::ZERO, Caller::Owner)
                 .now_or_never()
                 .is_some()
         );

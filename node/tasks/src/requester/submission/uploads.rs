@@ -27,7 +27,7 @@ use crate::services::{Services, blocking};
 
 /// Stale proofs are deleted whenever the proofs have doubled, but not below this many.
 const COMPACTED_PROOFS_MIN: usize = 4_096;
-/// By default, this many tokens together can fill the blob store.
+/// A token's default quota is the blob store's quota divided by this.
 const DEFAULT_SHARES: u64 = 4;
 /// All dashboard logins count as one token with this id, and have the default quota.
 const LOGINS: TokenId = Payer::NodeAccount.namespace();

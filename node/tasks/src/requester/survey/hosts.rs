@@ -102,15 +102,15 @@ impl Context {
         };
 
         // Leave out the agents of jailed hosts, and look each host up only once.
-        let mut known = BTreeMap::new();
+        let mut standing_by_host = BTreeMap::new();
         let mut agents = Vec::new();
         let mut obstacle = PlacementError::NoAgent;
         for record in ranked {
-            let standing = match known.get(&record.host) {
+            let standing = match standing_by_host.get(&record.host) {
                 Some(standing) => *standing,
                 None => self.standing(record.host, prefer)?,
             };
-            known.insert(record.host, standing);
+            standing_by_host.insert(record.host, standing);
             match standing {
                 Some(standing) => agents.push((record, standing)),
                 None => obstacle = PlacementError::Jailed(record.host),

@@ -166,12 +166,12 @@ impl Surveyor<'_> {
         prospects.retain(|it| {
             it.attached
                 .as_ref()
-                .is_none_or(|record| !self.closes_cycle(survey, record.agent))
+                .is_none_or(|record| !self.reject_if_cycle(survey, record.agent))
         });
 
         let mut offers: FuturesUnordered<_> = prospects
             .into_iter()
-            .map(|prospect| async move { (prospect.host, self.ask(prospect).await) })
+            .map(|prospect| async move { (prospect.host, self.request_offer(prospect).await) })
             .collect();
 
         // Each usable offer shortens the wait for the remaining ones.
@@ -197,8 +197,8 @@ impl Surveyor<'_> {
     pub(super) fn explain_refusals(&self, survey: &mut Survey) {
         let knows_all_hosts = self.context.services.kind().is_membership_closed();
         let is_final = |refusal: &Failure| refusal.code.retry() != Retry::Later;
-        // The first refusal gives the obstacle its code, and a task waits for a drain without
-        // limit.
+        // Put drains first. The first refusal gives the obstacle its code, and a task waits
+        // indefinitely for a drain.
         let rank = |refusal: &Failure| (is_final(refusal), refusal.code != FailureCode::Draining);
         survey
             .refusals
@@ -217,7 +217,8 @@ impl Surveyor<'_> {
             Some(format!("{}: {refusal}", hosts.join(", ")))
         };
 
-        let decision = survey.obstacle.take().filter(|_| survey.is_forbidden);
+        let previous = survey.obstacle.take();
+        let decision = if survey.is_forbidden { previous } else { None };
         let shown = &survey.refusals[..survey.refusals.len().min(REFUSALS_SHOWN_MAX)];
         let answers = shown
             .chunk_by(|(_, one), (_, other)| one == other)
@@ -235,7 +236,7 @@ impl Surveyor<'_> {
         survey.is_forbidden |= has_asked_all && !survey.has_absent_host;
     }
 
-    async fn ask(
+    async fn request_offer(
         &self,
         Prospect {
             host,
@@ -275,7 +276,7 @@ impl Surveyor<'_> {
         } else {
             SLOTS_MAX
         };
-        // The offer is newer than the heartbeat.
+        // The heartbeat's waiting time counts only if the offer, which is newer, shows a full host.
         let is_full = offer.queued >= offer.slots;
         let candidate = Candidate {
             id: CandidateId {

@@ -1,6 +1,7 @@
-//! Finds the results of other runs that lie beside those of a task, and could be taken for them.
+//! Finds results of other runs in the output directory, which the user could mistake for this
+//! task's.
 //!
-//! They are named and not moved, because several tasks may fill one directory on purpose.
+//! They are only reported and not moved, because several tasks may fill one directory on purpose.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, DirEntry};
@@ -33,7 +34,8 @@ impl OutputDir {
             }
             let is_leftover = match writing_task(&file.path()) {
                 Some(task) => task != self.task_id,
-                // Not every file system keeps the mark.
+                // The file has no mark, perhaps because the file system lacks extended attributes.
+                // Use its modification time.
                 None => is_version && self.predates_task(&file),
             };
             if is_leftover {

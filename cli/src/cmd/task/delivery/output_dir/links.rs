@@ -1,8 +1,8 @@
 //! The symbolic links and empty directories of a result. They are created last, because a collision
 //! can move files.
 //!
-//! A link leads straight to something that this task has saved. So it cannot leave the directory,
-//! form a chain or a loop, or give one of the user's files a second name.
+//! Each link points directly at something that this task has saved. So a link cannot leave the
+//! directory, form a chain or a loop, or point at one of the user's files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ const HOPS_MAX: usize = 8;
 /// A link, or an empty directory if it has no target.
 pub(super) struct Deferred {
     origin: Origin,
-    /// That of a directory ends with a slash.
+    /// Ends with a slash for a directory.
     path: String,
     target: Option<String>,
 }

@@ -56,8 +56,8 @@ impl OutputDir {
                 Saved::File => {
                     let mut file = staged.root.file(from.as_ref())?;
                     let is_executable = file.metadata()?.permissions().mode() & 0o100 != 0;
-                    // A source that was edited while the job ran must be newer than its targets, or
-                    // `make` skips them.
+                    // Date the file at the task's creation. A source that the user edited while the
+                    // job ran is then newer, so `make` rebuilds its targets.
                     let modified = Some(self.task_created);
                     self.write(0, &to, is_executable, modified, |copy| {
                         io::copy(&mut file, copy).map(drop)
@@ -91,8 +91,9 @@ impl OutputDir {
         Ok(())
     }
 
-    /// A changed version of one of the project's visible files, such as a formatted test, gets its
-    /// real name back.
+    /// Returns the path in the project for a staged file. A renamed file gets its original name
+    /// back if the project already has a visible file with that name, such as a test that the job
+    /// has reformatted.
     fn project_path(&self, staged: &str) -> String {
         let original = original_path(staged);
         let is_ordinary =

@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 #[serde(try_from = "String")]
 pub(super) struct Digest(pub(super) Hash);
 
-/// What a name in a registry stands for.
+/// The document that a registry returns for an image's name.
 #[derive(Deserialize)]
 #[serde(untagged)]
 pub(super) enum Document {

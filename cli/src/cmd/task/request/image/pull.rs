@@ -1,7 +1,7 @@
 //! Brings the layers of an image into the node.
 //!
-//! The node's blob store is the only copy of a layer. Small records in the user's cache say which
-//! blobs an image or a layer has become, so that nothing is downloaded while the node still has it.
+//! The node's blob store has the only copy of a layer. Small records in the user's cache map each
+//! image and layer to its blobs, so that nothing is downloaded again while the node still has it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
@@ -32,7 +32,7 @@ const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 /// limit for manifests.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
-/// What an image has become in the node.
+/// An image's layers as blobs in the node, and its default settings.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Stored {
     /// The lowest layer comes first.
@@ -54,8 +54,8 @@ struct WorkDir {
     _lock: File,
 }
 
-/// Stores an image unless the node has it. Also returns a name for it that does not change its
-/// meaning, as a tag can.
+/// Stores an image unless the node has it. Also returns its name pinned to a digest, because a tag
+/// can move.
 pub(super) fn store(
     client: &ApiClient,
     name: &str,
@@ -80,7 +80,7 @@ pub(super) fn store(
 
 impl Puller<'_> {
     fn store_from_registry(&self, reference: &Reference) -> Result<(String, Stored)> {
-        // A tag may have moved, so only a digest spares the request.
+        // A tag may have moved, so it must be resolved at the registry. A digest needs no request.
         let (digest, document) = match reference.digest() {
             Some(digest) => (digest, None),
             None => reference
@@ -175,11 +175,11 @@ impl Puller<'_> {
         };
         self.check(&manifest, &parse(&build.configuration()?)?)?;
 
-        let kept = self.kept_layers(&manifest)?;
+        let cached = self.cached_layers(&manifest)?;
         let missing: Vec<_> = manifest
             .layers
             .iter()
-            .filter(|layer| !kept.contains_key(&layer.digest))
+            .filter(|layer| !cached.contains_key(&layer.digest))
             .collect();
         let missing_mib = missing
             .iter()
@@ -194,28 +194,28 @@ impl Puller<'_> {
         // skopeo skips a blob whose file exists, so a sparse file stands in for each layer that the
         // node has.
         fs::create_dir_all(work.blobs())?;
-        for (digest, blob) in &kept {
+        for (digest, blob) in &cached {
             File::create(work.blob(*digest))?.set_len(blob.size)?;
         }
         build.copy(self.platform, &work.path, &work.layout())?;
-        self.upload(work, &kept)
+        self.upload(work, &cached)
     }
 
     /// Returns the layers that the node has.
-    fn kept_layers(&self, manifest: &Manifest) -> Result<BTreeMap<Digest, BlobRef>> {
+    fn cached_layers(&self, manifest: &Manifest) -> Result<BTreeMap<Digest, BlobRef>> {
         let recorded =
             |layer: &Descriptor| Some((layer.digest, self.read_record(&layer_key(layer.digest))?));
-        let mut kept: BTreeMap<Digest, BlobRef> =
+        let mut cached: BTreeMap<Digest, BlobRef> =
             manifest.layers.iter().filter_map(recorded).collect();
         let evicted = self
             .client
-            .missing_blobs(kept.values().copied().collect())?;
-        kept.retain(|_, blob| !evicted.contains(blob));
-        Ok(kept)
+            .missing_blobs(cached.values().copied().collect())?;
+        cached.retain(|_, blob| !evicted.contains(blob));
+        Ok(cached)
     }
 
-    /// Stores the layers of the image that skopeo has written, except for those in `kept`.
-    fn upload(&self, work: &WorkDir, kept: &BTreeMap<Digest, BlobRef>) -> Result<Stored> {
+    /// Stores the layers of the image that skopeo has written, except for those in `cached`.
+    fn upload(&self, work: &WorkDir, cached: &BTreeMap<Digest, BlobRef>) -> Result<Stored> {
         let index: Index = read_json(
             &work.layout().join("index.json"),
             DOCUMENT_BYTES_MAX,
@@ -239,7 +239,7 @@ impl Puller<'_> {
 
         let mut layers = Vec::new();
         for layer in &manifest.layers {
-            let blob = match kept.get(&layer.digest) {
+            let blob = match cached.get(&layer.digest) {
                 Some(blob) => *blob,
                 None => self.client.put_blob_file(&work.blob(layer.digest))?,
             };
@@ -311,7 +311,7 @@ impl Puller<'_> {
         )
     }
 
-    /// A missing or damaged record only causes a download.
+    /// Returns `None` for a missing or damaged record, which only causes another download.
     fn read_record<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         read_json(&self.dir.join(key), DOCUMENT_BYTES_MAX, "a record").ok()
     }

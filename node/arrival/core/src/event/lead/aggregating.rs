@@ -12,7 +12,7 @@ use super::super::outcome::{AgentOutcome, Miss, MissReason};
 use super::super::spec::{Strategy, class_index};
 use super::dispatch::SlotDispatch;
 use super::model::{ClusterModel, Member};
-use super::run::EventRun;
+use super::run::LeadRun;
 use crate::clock::bracketed;
 
 /// The reported times of a primary or standby, relative to the target time.
@@ -37,7 +37,7 @@ impl Timing {
 
 /// Computes the current counts. Release errors use the latest clock estimates, so they benefit from
 /// measurements made after the target time.
-pub(super) fn tally(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) -> Tally {
+pub(super) fn tally(model: &ClusterModel, now: MeshTimeUs, run: &LeadRun) -> Tally {
     let mut tally = Tally::default();
     for (slot, dispatch) in &run.agents {
         let started = count_slot(model, now, run, *slot, dispatch, &mut tally);
@@ -52,7 +52,7 @@ pub(super) fn tally(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) -> Ta
 
 /// Logs each agent that did not start within the window, with what the cluster lead tried. Times
 /// are relative to T.
-pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) {
+pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &LeadRun) {
     if !tracing::enabled!(tracing::Level::DEBUG) {
         return;
     }
@@ -110,7 +110,7 @@ pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) 
 fn missed(
     model: &ClusterModel,
     now: MeshTimeUs,
-    run: &EventRun,
+    run: &LeadRun,
     agent: AgentId,
     dispatch: &SlotDispatch,
 ) -> AgentOutcome {
@@ -138,7 +138,7 @@ fn missed(
 fn timing(
     model: &ClusterModel,
     now: MeshTimeUs,
-    run: &EventRun,
+    run: &LeadRun,
     agent: AgentId,
     party: &AgentProgress,
 ) -> Timing {
@@ -161,7 +161,7 @@ fn timing(
     };
     let released = party
         .released
-        .map(|(claimed, heard)| bracketed(&clock, sent_at, claimed, heard));
+        .map(|(claimed, received_at)| bracketed(&clock, sent_at, claimed, received_at));
 
     Timing {
         armed_us: party
@@ -177,7 +177,7 @@ fn timing(
 fn count_slot(
     model: &ClusterModel,
     now: MeshTimeUs,
-    run: &EventRun,
+    run: &LeadRun,
     slot: AgentId,
     dispatch: &SlotDispatch,
     tally: &mut Tally,

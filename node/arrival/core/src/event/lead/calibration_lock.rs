@@ -113,8 +113,8 @@ pub(super) fn is_false_report(
     clock: &ClockSet,
     work_us: i64,
 ) -> bool {
-    // A report within the prediction cannot count as a miss. This also spares an agent that started
-    // early because it distrusts this cluster lead's clock.
+    // Do not check a report within the prediction, because it cannot count as a miss. This also
+    // avoids accusing an agent that started early because it distrusts this cluster lead's clock.
     if dispatch.primary.armed.is_some() || work_us as f64 <= dispatch.start_us {
         return false;
     }

@@ -1,4 +1,4 @@
-//! What a cluster lead knows about one slot: the answers of its primary and of its standby.
+//! A cluster lead's state for one slot: the answers of its primary and of its standby.
 
 use mesh30k_ledger::types::{AgentClass, AgentId, NodeId};
 

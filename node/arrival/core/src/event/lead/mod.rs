@@ -6,7 +6,7 @@
 //! - [`ClusterModel`] has the agents' clocks and latencies, and predicts their lead times.
 //! - [`Prober`] sends the probes that train the model.
 //! - `OwnClock` estimates the error of the cluster lead's own clock.
-//! - `EventRun` sends the prepare messages of one event, dispatches its standbys and checks its
+//! - `LeadRun` sends the prepare messages of one event, dispatches its standbys and checks its
 //!   answers.
 //! - `Reporter` sends lead-time reports to the sector coordinator.
 
@@ -32,7 +32,7 @@ use self::own_time::OwnClock;
 pub use self::probing::Prober;
 use self::reporting::{IDLE_AFTER_US, Reporter};
 pub use self::run::AnswerFault;
-use self::run::EventRun;
+use self::run::LeadRun;
 use super::hedge::HedgeBudget;
 use super::id::EventId;
 use super::message::{AgentAnswer, AnswerBody, HostMessage, HostReply, Prepare, UpMessage};
@@ -163,7 +163,7 @@ pub struct LeadMachine {
     prober: Prober,
     own_clock: OwnClock,
     reporter: Reporter,
-    runs: BTreeMap<EventId, EventRun>,
+    runs: BTreeMap<EventId, LeadRun>,
     /// Recently ended events, so that a repeated message does not start one again.
     ended: VecDeque<EventId>,
     budget: HedgeBudget,
@@ -213,8 +213,8 @@ impl LeadMachine {
         self.model.frozen = frozen;
     }
 
-    /// Says which of the agents given to [`Self::set_frozen`] are in quarantine, so that their
-    /// outcomes say so.
+    /// Sets which of the agents given to [`Self::set_frozen`] are in quarantine. Their outcomes
+    /// then show the quarantine as the reason.
     pub fn set_quarantined(&mut self, quarantined: BTreeSet<AgentId>) {
         self.model.quarantined = quarantined;
     }
@@ -255,7 +255,7 @@ impl LeadMachine {
 
         // In a wave cascade, the first events stop above the agents.
         if event.reach != Reach::Agents {
-            self.end(event.id);
+            self.mark_ended(event.id);
             let confirmation = aggregating::confirm(&self.model, now, prepare);
             return vec![LeadAction::ToParent(UpMessage::Aggregate(Box::new(
                 confirmation,
@@ -265,7 +265,7 @@ impl LeadMachine {
         self.mark_busy(now);
         let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
         let target = self.own_clock.own_target(event.target);
-        let mut run = EventRun::enrol(now, prepare, target, &mut self.model, &mut self.counters);
+        let mut run = LeadRun::enrol(now, prepare, target, &mut self.model, &mut self.counters);
 
         // Report at once, so that the coordinator does not wait for this cluster.
         if refused || run.agents.is_empty() {
@@ -284,9 +284,10 @@ impl LeadMachine {
                 debug!(cluster = %self.model.cluster, "event selects no known agent");
             }
 
-            // An action may come again, when this node's ledger has its agents.
+            // Do not mark an action as ended. It may be repeated once this node's ledger has its
+            // agents.
             if refused || !event.is_action() {
-                self.end(event.id);
+                self.mark_ended(event.id);
             }
 
             let tally = aggregating::tally(&self.model, now, &run);
@@ -347,11 +348,11 @@ impl LeadMachine {
             touched.insert(event);
         }
 
-        // Settle each event once for the whole batch, so that it causes at most one report.
+        // Check each event once for the whole batch, so that the batch causes at most one report.
         actions.extend(
             touched
                 .into_iter()
-                .filter_map(|event| self.settle(now, event)),
+                .filter_map(|event| self.report_if_due(now, event)),
         );
         actions
     }
@@ -423,14 +424,14 @@ impl LeadMachine {
         actions.extend(self.prober.probe_due(now, &mut self.model, is_idle));
 
         let ids: Vec<EventId> = self.runs.keys().copied().collect();
-        actions.extend(ids.into_iter().filter_map(|id| self.settle(now, id)));
+        actions.extend(ids.into_iter().filter_map(|id| self.report_if_due(now, id)));
 
         if now >= self.reporter.due() {
             // A change in an agent's network path triggers a probe burst but does not count as
             // activity. With 30 agents, some path is always changing, so the cluster would never
             // become idle.
-            let measures = |m: &Member| m.is_unmeasured() && !m.is_down();
-            if !self.runs.is_empty() || self.model.members.values().any(measures) {
+            let is_being_measured = |m: &Member| m.is_unmeasured() && !m.is_down();
+            if !self.runs.is_empty() || self.model.members.values().any(is_being_measured) {
                 self.busy_at = now;
             }
 
@@ -443,7 +444,7 @@ impl LeadMachine {
     /// Returns the time at which to call [`Self::poll`] next.
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
         let probes = self.model.members.values().map(|m| m.probes.due());
-        let runs = self.runs.values().filter_map(EventRun::next_wakeup);
+        let runs = self.runs.values().filter_map(LeadRun::next_wakeup);
         probes.chain(runs).chain([self.reporter.due()]).min()
     }
 
@@ -526,8 +527,8 @@ impl LeadMachine {
         actions
     }
 
-    /// Returns the only node that may send this answer. A program may detach before its last report
-    /// arrives.
+    /// Returns the only node that may send this answer. For an attached agent, this is its host at
+    /// enrolment, because a program may detach before its last report arrives.
     fn host_of(&self, answer: &AgentAnswer) -> Option<NodeId> {
         match answer
             .body
@@ -562,11 +563,11 @@ impl LeadMachine {
     }
 
     /// Emits the report that is due, and forgets the event if it is over.
-    fn settle(&mut self, now: MeshTimeUs, id: EventId) -> Option<LeadAction> {
+    fn report_if_due(&mut self, now: MeshTimeUs, id: EventId) -> Option<LeadAction> {
         let run = self.runs.get_mut(&id)?;
         let status = run.status(now);
         let is_over = run.schedule.is_over(now, &status);
-        let report = run.schedule.admit(now, &status);
+        let report = run.schedule.take_if_due(now, &status);
 
         let run = self.runs.get(&id)?;
         let is_final = is_over || status.is_complete && !run.has_open_programs();
@@ -586,13 +587,13 @@ impl LeadMachine {
                 self.model.learn_from_silence(&run.agents);
             }
             self.model.decay();
-            self.end(id);
+            self.mark_ended(id);
         }
 
         message.map(LeadAction::ToParent)
     }
 
-    fn end(&mut self, id: EventId) {
+    fn mark_ended(&mut self, id: EventId) {
         if self.ended.len() >= MAX_ENDED {
             self.ended.pop_front();
         }

@@ -76,7 +76,7 @@ impl Member {
     /// have been stepped.
     pub(super) fn on_host_clock(&mut self, now: MeshTimeUs, report: Option<ClockReport>) {
         match report {
-            Some(ClockReport::TimeService(says)) => self.clock.record_host(now, says),
+            Some(ClockReport::TimeService(report)) => self.clock.record_host(now, report),
             Some(ClockReport::MeshTime { offset_us }) => {
                 self.clock.record_mesh_time(now, offset_us)
             }
@@ -311,11 +311,11 @@ impl ClusterModel {
         for (id, member) in &self.members {
             let reading = self.reading(member, now, kappa, hedged, &survey.tails);
 
-            let able = reading.clock.is_some()
+            let is_available = reading.clock.is_some()
                 && reading.summary.warm
                 && !member.is_down()
                 && !member.link.is_attached();
-            if hedged && able && !self.frozen.contains(id) && may_stand_by(member) {
+            if hedged && is_available && !self.frozen.contains(id) && may_stand_by(member) {
                 let standby_us = reading.standby_us;
                 let way_us = reading.summary.way_us;
                 let standby = Standby {
@@ -398,18 +398,18 @@ impl ClusterModel {
             // itself or through its standby, and its clock must be within the window.
             let omega = self.params.omega_us as f64;
             let in_window = within_probability(clock.sigma_us, omega);
-            let mut alone = 0.0;
+            let mut p_alone = 0.0;
             for (slot, at_ms) in needs.hits_milli.iter_mut().zip(HIT_GRID_MS) {
                 let given_us = f64::from(at_ms) * 1_000.0 - TICK_US as f64;
-                if alone < 1.0 {
-                    alone = member.delay.armed_probability(&summary, tail, given_us);
+                if p_alone < 1.0 {
+                    p_alone = member.delay.armed_probability(&summary, tail, given_us);
                 }
-                let saved = if hedge.is_some() && given_us >= lead_us {
+                let p_standby = if hedge.is_some() && given_us >= lead_us {
                     STANDBY_SAVES
                 } else {
                     0.0
                 };
-                let hit = in_window * (alone + (1.0 - alone) * saved);
+                let hit = in_window * (p_alone + (1.0 - p_alone) * p_standby);
                 *slot = slot.saturating_add((hit * 1_000.0).round() as u32);
             }
 
@@ -517,8 +517,8 @@ impl ClusterModel {
         member.delay.record_work(work_us, kappa);
         member.delay.learn(work_us > dispatch.start_us, p);
 
-        // The rest compares the sample with the prediction, which says little while the agent still
-        // has the prior of its class.
+        // The code below compares the sample with the prediction. That is meaningless while the
+        // prediction still comes from the prior of the agent's class.
         if !dispatch.summary.warm {
             return;
         }

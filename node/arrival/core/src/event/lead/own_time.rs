@@ -65,8 +65,9 @@ impl OwnClock {
             error_us: before_us,
         } = self.verdict;
         let shifted_us = before_us + by_us as f64;
-        // Without an alarm, a step can only reduce the error. Otherwise the cluster lead would undo
-        // the step, even if no host has reported.
+        // Without an alarm, let the correction only shrink the error towards zero. Otherwise the
+        // cluster lead would compensate for the correction and so undo it, even if no host has
+        // reported.
         let error_us = if alarm {
             shifted_us
         } else {

@@ -171,7 +171,7 @@ impl Prober {
             return Vec::new();
         }
 
-        let seq = self.open(now);
+        let seq = self.begin_round(now);
         let mut actions = Vec::new();
         for ((work, host), agents) in batches {
             for part in agents.chunks(MAX_BATCH) {
@@ -190,7 +190,7 @@ impl Prober {
         actions
     }
 
-    fn open(&mut self, now: MeshTimeUs) -> u32 {
+    fn begin_round(&mut self, now: MeshTimeUs) -> u32 {
         if self.rounds.len() >= MAX_OUTSTANDING {
             self.rounds.pop_front();
         }
@@ -275,7 +275,9 @@ mod tests {
     #[test]
     fn delayed_round_uses_actual_send_time() {
         let mut rounds = Prober::default();
-        let seqs: Vec<u32> = (0..3).map(|at| rounds.open(MeshTimeUs(at))).collect();
+        let seqs: Vec<u32> = (0..3)
+            .map(|at| rounds.begin_round(MeshTimeUs(at)))
+            .collect();
         rounds.set_sent(seqs[1], MeshTimeUs(70));
         rounds.set_sent(9, MeshTimeUs(80));
         assert_eq!(

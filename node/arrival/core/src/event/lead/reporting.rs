@@ -70,11 +70,11 @@ impl Reporter {
         // message for all its clusters.
         self.next_report = on_grid(now.plus_us(1), period_us, model.cluster.sector);
 
-        let kept = self
+        let fresh = self
             .cached
             .take()
             .filter(|(at, _)| (0..REPORT_KEPT_US).contains(&now.since_us(*at)));
-        let (at, report) = kept.unwrap_or_else(|| (now, model.lead_time_report(now)));
+        let (at, report) = fresh.unwrap_or_else(|| (now, model.lead_time_report(now)));
         self.cached = Some((at, report.clone()));
 
         LeadTimeReport {

@@ -77,7 +77,7 @@ pub enum AnswerFault {
 
 /// An event in progress.
 #[derive(Debug)]
-pub(super) struct EventRun {
+pub(super) struct LeadRun {
     /// The target time on this cluster lead's own clock.
     pub(super) target: MeshTimeUs,
     pub(super) signed: SignedEvent,
@@ -97,7 +97,7 @@ pub(super) struct EventRun {
     pub(super) schedule: ReportSchedule,
 }
 
-impl EventRun {
+impl LeadRun {
     fn new(scope: Scope, prepare: &Prepare, target: MeshTimeUs, now: MeshTimeUs) -> Self {
         Self {
             target,
@@ -229,8 +229,8 @@ impl EventRun {
                 continue;
             };
 
-            // A program may have got the action another way, so only its host can say that a freeze
-            // stopped it.
+            // Do not exclude a frozen program from an action. It may also get the action directly,
+            // so only its host can report that the freeze stopped it.
             let withheld = if event.is_action() && member.link.is_attached() {
                 None
             } else {
@@ -501,17 +501,20 @@ impl EventRun {
         })
     }
 
-    /// Handles a repeated action. Enrols the attached agents that this node's ledger did not have
-    /// at first.
+    /// Handles a repeated action. Enrols the attached agents that were missing from this node's
+    /// ledger when the action first arrived.
     pub(super) fn enrol_late(&mut self, now: MeshTimeUs, model: &ClusterModel) -> Vec<LeadAction> {
         let is_enrolling =
             !self.cancelled && now < self.target.min(self.received.plus_us(LATE_ENROLMENT_US));
-        let mut hosts = BTreeSet::new();
+        if !is_enrolling {
+            return Vec::new();
+        }
 
+        let mut hosts = BTreeSet::new();
         for (agent, member) in model
             .members
             .iter()
-            .filter(|(_, member)| is_enrolling && member.link.is_attached())
+            .filter(|(_, member)| member.link.is_attached())
         {
             let link = &member.link;
             let is_selected =
@@ -546,7 +549,7 @@ impl EventRun {
             if !self
                 .resends
                 .get_mut(&host)
-                .is_some_and(|timer| timer.admit(now, is_confirmed))
+                .is_some_and(|timer| timer.take_if_due(now, is_confirmed))
             {
                 continue;
             }
@@ -692,12 +695,12 @@ impl EventRun {
 
         let ranked = candidates.filter_map(|(id, dispatch)| {
             let member = model.members.get(id)?;
-            let able = !model.frozen.contains(id)
+            let is_available = !model.frozen.contains(id)
                 && !member.is_down()
                 && member.clock.estimate(now).is_some();
 
             let burden = standby_count(*id);
-            if !able || burden >= MAX_STANDBY_SLOTS {
+            if !is_available || burden >= MAX_STANDBY_SLOTS {
                 return None;
             }
 
@@ -755,7 +758,7 @@ impl EventRun {
                 .get(&agent)
                 .is_some_and(|dispatch| dispatch.is_attached)
         {
-            self.note(now, answer);
+            self.record_answer(now, answer);
             return Ok(None);
         }
 
@@ -764,7 +767,7 @@ impl EventRun {
         let is_false = matches!(*body, AnswerBody::Armed { started, armed, .. }
             if agent == slot && self.audit_report(now, agent, armed.since_us(started), model, counters));
         self.check_answer(now, answer, model, counters)?;
-        self.note(now, answer);
+        self.record_answer(now, answer);
 
         // Only the trusted reports of a primary train the model.
         if let AnswerBody::Armed {
@@ -837,7 +840,7 @@ impl EventRun {
         let asked = party.and_then(|p| p.sent_at.map(|at| (p, at)));
         let (party, sent_at) = asked.ok_or(AnswerFault::NotAsked { agent, slot })?;
 
-        let (again, claims, in_order) = match *body {
+        let (is_repeated, claims, in_order) = match *body {
             AnswerBody::Armed {
                 received,
                 started,
@@ -867,7 +870,7 @@ impl EventRun {
             | AnswerBody::Finished { .. }
             | AnswerBody::Missed { .. } => (false, [None, None], true),
         };
-        if again {
+        if is_repeated {
             return Err(AnswerFault::Twice { agent, slot });
         }
 
@@ -888,8 +891,8 @@ impl EventRun {
         Ok(())
     }
 
-    /// Records an accepted answer, and tells the report schedule if it is news.
-    fn note(&mut self, now: MeshTimeUs, answer: &AgentAnswer) {
+    /// Records an accepted answer, and notifies the report schedule if the answer is new.
+    fn record_answer(&mut self, now: MeshTimeUs, answer: &AgentAnswer) {
         let AgentAnswer {
             agent,
             slot,
@@ -922,8 +925,8 @@ impl EventRun {
                 );
             }
 
-            // After T, a release or a miss follows ARMED at once. A correction now would only delay
-            // that news.
+            // After T, a release or a miss follows ARMED at once. Sending a correction now would
+            // only delay the report of that result.
             if now >= self.target && matches!(body, AnswerBody::Armed { .. }) {
                 self.schedule.note_minor_change();
             } else {

@@ -61,7 +61,7 @@ impl ChildRun {
 }
 
 #[derive(Debug)]
-pub(super) struct EventRun {
+pub(super) struct ParentRun {
     scope: Scope,
     signed: SignedEvent,
     received: MeshTimeUs,
@@ -74,7 +74,7 @@ pub(super) struct EventRun {
     is_below_minimum: bool,
 }
 
-impl EventRun {
+impl ParentRun {
     pub(super) fn new(scope: Scope, prepare: &Prepare, now: MeshTimeUs) -> Self {
         let event = &prepare.event.event;
         let checks_minimum =
@@ -111,9 +111,9 @@ impl EventRun {
         let resend = (enrolment.has_attached && event.is_action())
             .then(|| ResendTimer::new(now, event.target));
 
-        if let Some(known) = self.children.get_mut(&enrolment.child) {
-            known.enrolled = enrolment.agents;
-            known.resend = known.resend.or(resend);
+        if let Some(existing) = self.children.get_mut(&enrolment.child) {
+            existing.enrolled = enrolment.agents;
+            existing.resend = existing.resend.or(resend);
             return None;
         }
 
@@ -228,7 +228,7 @@ impl EventRun {
             if !child
                 .resend
                 .as_mut()
-                .is_some_and(|timer| timer.admit(now, is_confirmed))
+                .is_some_and(|timer| timer.take_if_due(now, is_confirmed))
             {
                 continue;
             }
@@ -259,16 +259,17 @@ impl EventRun {
         let mut counts = TrinaryCounts::default();
         let mut ready = 0_u32;
         for child in self.children.values() {
-            let known = child.tally().map(Tally::trinary).unwrap_or_default();
+            let reported = child.tally().map(Tally::trinary).unwrap_or_default();
             let missing: u64 = child.missing().into_iter().map(u64::from).sum();
-            counts.ready = counts.ready.saturating_add(known.ready);
-            counts.conflict = counts.conflict.saturating_add(known.conflict);
+            counts.ready = counts.ready.saturating_add(reported.ready);
+            counts.conflict = counts.conflict.saturating_add(reported.conflict);
             counts.transit = counts
                 .transit
-                .saturating_add(known.transit)
+                .saturating_add(reported.transit)
                 .saturating_add(missing);
 
-            // A child must not meet the minimum with agents that it does not have.
+            // Cap a child's ready count at its enrolment, so that it cannot meet the minimum with
+            // invented agents.
             let enrolled = child.enrolled.into_iter().fold(0, u32::saturating_add);
             ready =
                 ready.saturating_add(child.tally().map_or(0, |tally| tally.ready.min(enrolled)));
@@ -324,8 +325,8 @@ impl EventRun {
 
         let mut tally = Tally::default();
         for child in self.children.values() {
-            if let Some(known) = child.tally() {
-                merge(&mut tally, known);
+            if let Some(reported) = child.tally() {
+                merge(&mut tally, reported);
             }
             if !child.has_confirmed() {
                 // Agents that a child has not mentioned count as in transit, so the total stays
@@ -334,7 +335,8 @@ impl EventRun {
             }
         }
 
-        // Two clusters can mention an agent that moved. The one that heard more from it is right.
+        // Two clusters can both report an agent that has moved. Keep the outcome with the later
+        // stage.
         tally
             .outcomes
             .sort_by_key(|outcome| (outcome.agent, std::cmp::Reverse(outcome.stage)));

@@ -84,7 +84,7 @@ impl<H: Environment> HostedAgents<H> {
         if self.slots.len() >= MAX_SLOTS {
             let _span = key.event.span().entered();
             debug!(agent = %key.agent, limit = MAX_SLOTS, "prepare message dropped: too many slots");
-            // Stay silent: the prepare message is repeated, so the agent may still act.
+            // Send no miss: the prepare message is repeated, so the agent may still act.
             return bump(&mut self.counters.overflow);
         }
 

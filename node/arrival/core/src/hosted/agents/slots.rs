@@ -117,7 +117,7 @@ impl<H: Environment> HostedAgents<H> {
         };
 
         let spec = hosted.spec;
-        let able = !staged.is_unsupported
+        let is_capable = !staged.is_unsupported
             && (!staged.is_action || self.environment.is_emulated())
             && spec.capabilities & staged.capabilities == staged.capabilities
             && staged.classes.contains(spec.class);
@@ -147,7 +147,7 @@ impl<H: Environment> HostedAgents<H> {
             return None;
         }
 
-        if able {
+        if is_capable {
             match start_us {
                 Some(start_us) => self.plan_step(start_us, hold_us, Step::Start { key }),
                 None => self.start(now_us, key),
@@ -314,8 +314,9 @@ impl<H: Environment> HostedAgents<H> {
         let is_program = slot.is_program();
 
         if is_program {
-            // A program is ready only before T, even if the host hears of it later. Its time to
-            // prepare is left out, because heartbeats carry that.
+            // Clamp the ready time to before T, because the program was ready by then even if the
+            // host handles its report later. Report a processing time of zero, because heartbeats
+            // carry the preparation time.
             let target = LocalTimeUs(self.staged.get(&key.event)?.target.0);
             now = now.max(slot.start).min(target.minus_us(1));
             slot.start = now;
@@ -461,7 +462,8 @@ impl<H: Environment> HostedAgents<H> {
         let ready_us = batch_us.max(slot.last_answer_us);
         slot.last_answer_us = ready_us;
         if let Some(answers) = &mut slot.program_answers {
-            // Any later answer ends a silence. Repeating it would make a running program look lost.
+            // Any later answer supersedes a "no answer" miss. Repeating that miss would make a
+            // running program look lost.
             answers.retain(|earlier| !earlier.is_silence());
             answers.push(body.clone());
         }

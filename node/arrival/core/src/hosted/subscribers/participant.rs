@@ -26,9 +26,9 @@ enum Phase {
         since: MeshTimeUs,
     },
     Ready,
-    /// The program was told to go at time `told`.
+    /// The program was told to go at time `go_sent_at`.
     Going {
-        told: MeshTimeUs,
+        go_sent_at: MeshTimeUs,
         at_us: i64,
     },
     Running,
@@ -100,7 +100,7 @@ impl Participant {
             }
             Phase::Ready if self.session == Some(session) && is_go_due => {
                 self.phase = Phase::Going {
-                    told: now.mesh,
+                    go_sent_at: now.mesh,
                     at_us,
                 };
                 vec![Effect::Tell(session, Instruction::Go { at_us })]
@@ -165,7 +165,7 @@ impl Participant {
         if !claims_start || self.phase == Phase::Running {
             return Vec::new();
         }
-        let Phase::Going { told, at_us } = self.phase else {
+        let Phase::Going { go_sent_at, at_us } = self.phase else {
             return self.stop(Miss::new(
                 MissReason::NoAnswer,
                 "its program reported a start before it was told to go",
@@ -175,7 +175,7 @@ impl Participant {
         let started = report
             .started_us
             .map(|started_us| target.plus_us(started_us.saturating_sub(at_us)));
-        match started.filter(|started| (told..=now.plus_us(AHEAD_MAX_US)).contains(started)) {
+        match started.filter(|started| (go_sent_at..=now.plus_us(AHEAD_MAX_US)).contains(started)) {
             Some(started) => self.enter(Phase::Running, Progress::Started(started)),
             None => self.miss(Miss::new(
                 MissReason::NoAnswer,
@@ -192,8 +192,8 @@ impl Participant {
                 Vec::new()
             }
             Phase::Going { .. } | Phase::Running | Phase::Over => return Vec::new(),
-            // The missing program may be the cause of the cancellation, so it is the more useful
-            // reason.
+            // Report the missing program instead of the cancellation, because it may have caused
+            // the cancellation.
             Phase::Offered if why.reason == MissReason::Cancelled => self.miss(no_program()),
             _ => self.miss(why),
         };

@@ -76,7 +76,8 @@ impl Sessions {
         if !self.contains(id) && self.of_token(id.token).count() >= SESSIONS_MAX {
             return Err(TooManySessions);
         }
-        // A process that outlived its session, or the node, continues with its own numbers.
+        // A process that outlived its session or a node restart continues with its own sequence
+        // numbers.
         let session = self.open.entry(id).or_insert(Session {
             ends: until,
             sent_seq: after,

@@ -32,24 +32,24 @@ impl LedgerStore {
             let stored = self.block(height)?.ok_or(ExportError::NoBlock(height))?;
             // Only chain restarts are applied here. A validator-set change decided by vote takes
             // effect when its block is executed.
-            let ordered = validator_set_changes
+            let restarts = validator_set_changes
                 .iter()
                 .filter(|handover| handover.restart_terms().is_some());
-            for handover in ordered.filter(|handover| handover.last().height.next() == height) {
+            for handover in restarts.filter(|handover| handover.last().height.next() == height) {
                 let changes = changes_of(&state, handover)?;
                 state.apply(changes);
             }
 
-            let done = execute(&state, &stored.block)
+            let execution = execute(&state, &stored.block)
                 .map_err(|source| ExportError::Block { height, source })?;
-            if done.commitment != stored.commitment {
+            if execution.commitment != stored.commitment {
                 return Err(ExportError::Differs(height));
             }
 
-            if let Some(entry) = journal::block(&state, &done.changes)? {
+            if let Some(entry) = journal::block(&state, &execution.changes)? {
                 each(entry);
             }
-            state.apply(done.changes);
+            state.apply(execution.changes);
         }
         Ok(last)
     }

@@ -3,8 +3,8 @@
 //!
 //! The decided block is normally the one from the Raft log. Otherwise the validator fetches it from
 //! a peer as a *candidate*, and replaces its non-final blocks. It can therefore keep voting even if
-//! its Raft log is useless, as it is after a false snapshot. Candidates exist only for the lowest
-//! non-final height, so they execute on the final state.
+//! its Raft log is unusable, for example after a forged Raft snapshot. Candidates exist only for
+//! the lowest non-final height, so they execute on the final state.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,8 @@ pub enum AgreementMessage {
     },
 }
 
-/// A valid block for the lowest non-final height that came from a peer. A view adds at most one.
+/// A valid block for the lowest non-final height that came from a peer. Each view of the agreement
+/// adds at most one.
 struct Candidate {
     block: Block,
     execution: Execution,
@@ -50,7 +51,7 @@ struct Candidate {
 
 /// The block that this validator is waiting for.
 #[derive(Clone, Copy)]
-struct Wanted {
+struct PendingFetch {
     block: BlockId,
     /// The time of the last request, or at which the wait began.
     since: TimeMs,
@@ -70,7 +71,7 @@ pub(crate) struct Agreements {
     heights: BTreeMap<Height, Agreement>,
     /// The latest fsync of each height's stance, from the last final height on.
     fsyncs: BTreeMap<Height, Fsync>,
-    /// An injected bug: stances count as synced at once.
+    /// An injected bug for tests: stances count as synced without an fsync.
     pub(super) omits_fsync: bool,
     /// Whether the stances from before the last restart have been loaded.
     has_resumed: bool,
@@ -78,7 +79,7 @@ pub(crate) struct Agreements {
     /// serves them until their height is final.
     prevoted: Vec<Block>,
     candidates: Vec<Candidate>,
-    wanted: Option<Wanted>,
+    wanted: Option<PendingFetch>,
     /// Selects the validator to ask for blocks. It changes only when a request stays unanswered.
     source: usize,
 }
@@ -100,13 +101,14 @@ impl Agreements {
         fsync.is_done()
     }
 
-    /// Records the block that is missing, if any. Returns it if a request is due.
-    fn due_request(&mut self, now: TimeMs, missing: Option<BlockId>) -> Option<BlockId> {
-        let known = self
+    /// Records which block is missing, if any. If a fetch is due, counts the attempt and returns
+    /// the block's id.
+    fn begin_fetch_if_due(&mut self, now: TimeMs, missing: Option<BlockId>) -> Option<BlockId> {
+        let ongoing = self
             .wanted
             .take()
             .filter(|wanted| Some(wanted.block) == missing);
-        let wanted = self.wanted.insert(known.unwrap_or(Wanted {
+        let wanted = self.wanted.insert(ongoing.unwrap_or(PendingFetch {
             block: missing?,
             since: now,
             requests: 0,
@@ -208,15 +210,11 @@ impl Core {
         for depth in 0..executed.len().max(1) {
             let height = Height(lowest.0.saturating_add(depth as u64));
             let own = executed.get(depth).copied();
-            let candidates = self
-                .agreements
-                .candidates
-                .iter()
-                .filter(|_| height == lowest);
-            let held: Vec<BlockId> = own
-                .into_iter()
-                .chain(candidates.map(|one| one.execution.block))
-                .collect();
+            let mut held: Vec<BlockId> = own.into_iter().collect();
+            if height == lowest {
+                let candidates = &self.agreements.candidates;
+                held.extend(candidates.iter().map(|candidate| candidate.execution.block));
+            }
             let vouched = self.tracker.vouched(height);
 
             let Some(agreement) = self.agreement(height) else {
@@ -248,7 +246,8 @@ impl Core {
                 .and_then(|agreement| agreement.due_stance(now, height == lowest));
             messages.extend(due.map(Box::new).map(AgreementMessage::Stance));
 
-            // The next height begins only on a decided parent.
+            // Vote, and continue with the next height, only if the executed block is the decided
+            // one.
             if own != decided {
                 break;
             }
@@ -286,11 +285,13 @@ impl Core {
         Ok(())
     }
 
-    /// Stores a stance, and the block that it prevotes unless Raft will deliver that again after a
-    /// restart.
+    /// Stores a stance. Also stores the block that it prevotes, unless Raft will replay that block
+    /// after a restart.
     ///
-    /// Starts an fsync, unless only a prevote is new that needs none. If the stance has both such a
-    /// prevote and a lock, returns the part that may be sent at once.
+    /// Starts an fsync, unless the only change is an *early* prevote: a first prevote for a block
+    /// from the Raft log, after the stance for the parent has been synced. If the stance has both
+    /// an early prevote and a lock, returns the prevote-only part, which may be sent before the
+    /// fsync.
     fn store_stance(
         &mut self,
         before: &Stance,
@@ -303,8 +304,8 @@ impl Core {
             .iter()
             .take_while(|executed| executed.position.is_some());
         let is_replayed = stance.view == 0 && logged.any(|executed| is_prevoted(&executed.block));
-        let is_safe = is_replayed || self.agreements.prevoted.iter().any(is_prevoted);
-        let block = if is_safe {
+        let survives_restart = is_replayed || self.agreements.prevoted.iter().any(is_prevoted);
+        let block = if survives_restart {
             None
         } else {
             stance.prevote.and_then(|id| self.unfinal_block(id))
@@ -425,7 +426,8 @@ impl Core {
         let Candidate {
             block, execution, ..
         } = candidates.swap_remove(index);
-        // A leader that bypasses the Raft log is judged by its blocks like any other.
+        // Report the block to the censorship detector, even though its proposer bypassed the Raft
+        // log.
         let conduct = self.conduct(now, &block, encode(&block).len());
         self.censorship.on_block(conduct);
         self.agreements.is_off_log = true;
@@ -436,8 +438,8 @@ impl Core {
         self.tracker.tip().height.next()
     }
 
-    /// A read-only validator takes no part. It would complete the quorum that runs the view timers,
-    /// but never prevote.
+    /// Returns whether this validator takes part in the agreement. A read-only validator does not:
+    /// it would complete the quorum that starts the view timers, but never prevote.
     fn is_agreeing(&self) -> bool {
         self.agreements.me.is_some()
             && self.tracker.halted().is_none()
@@ -472,7 +474,7 @@ impl Core {
     }
 
     fn fetch(&mut self, now: TimeMs, missing: Option<BlockId>) -> Option<AgreementMessage> {
-        let block = self.agreements.due_request(now, missing)?;
+        let block = self.agreements.begin_fetch_if_due(now, missing)?;
         let validators = self
             .tracker
             .config()

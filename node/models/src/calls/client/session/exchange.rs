@@ -59,12 +59,12 @@ impl Attempt<'_> {
             body_bytes: call.body.len() as u32,
         };
 
-        let first = shared
+        let first_batch = shared
             .link
             .send(self.server.host, Start { open, read })
             .await?;
         if is_inline {
-            return first.ok_or_else(|| LinkError::malformed().into());
+            return first_batch.ok_or_else(|| LinkError::malformed().into());
         }
 
         self.upload(&call.body).await?;
@@ -103,7 +103,8 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Sends a message. Repeats it during a gap, unless the call can fail over.
+    /// Sends a message to the host. During a network gap it retries, unless the call can fail over
+    /// to another server.
     async fn ask<T>(
         &self,
         request: impl Request<ModelRequest, Answer = Refusable<T>> + Clone,
@@ -134,8 +135,8 @@ impl Attempt<'_> {
                 return Err(error.into());
             }
 
-            // A gap shows as silence. A host that closes the connection has probably stopped, and
-            // lost the call.
+            // Retry only after a timeout, which suggests a network gap. A quick error means that
+            // the host has probably stopped and lost the call.
             must_stay =
                 must_stay || (started.elapsed() >= READ_TIME && !self.has_other_server().await);
             if !must_stay {

@@ -11,7 +11,7 @@ use super::{Ending, Session};
 use crate::calls::Fallback;
 use crate::files::Change;
 
-/// Interval between two looks for a model that is expected back.
+/// Interval between probes for a model that is expected to return.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Session {
@@ -70,8 +70,8 @@ impl Session {
             directory.is_expected(address, code) || (is_new && lacks_server(code))
         };
 
-        // A host that is unreachable, or has lost the call, gives `Unavailable`. The probe tells it
-        // from a refusal.
+        // `Unavailable` can mean an unreachable host, a lost call or a refusal. The probe below
+        // distinguishes them.
         if code != FailureCode::Unavailable && !is_expected(code) {
             return false;
         }

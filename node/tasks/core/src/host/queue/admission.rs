@@ -8,12 +8,13 @@ use super::fair_share::width;
 use super::{Entry, Kind, Precedence, Queue, Room, Stage, Ticket};
 use crate::users::person::Person;
 
-/// A job's person may lead by what the job would use in this time, and still go first.
+/// Bonus for wide jobs, in rounds. A job may go first even if its person leads by as much as the
+/// job would use in this time.
 const WIDTH_BONUS_ROUNDS: f64 = 2.0;
-/// Resources are held for a blocked job once its person lags by what the missing resources could do
-/// in this time.
+/// Resources are held for a blocked job once its person lags behind the overtaker by more than this
+/// many rounds, multiplied by the width of the resources that the job lacks.
 const LAG_ROUNDS: f64 = 2.0;
-/// A job is overdue after no job like it has started for this long.
+/// A job is overdue once no job of the same person and size has started for this many rounds.
 const PATIENCE_ROUNDS: f64 = 7.0;
 /// Starts on other hosts keep a reservation from becoming overdue for at most this long.
 const POSTPONEMENT_ROUNDS: f64 = 12.0;
@@ -23,13 +24,13 @@ const OVERDUE_COST_ROUNDS: f64 = 6.0;
 /// Scores are compared in parts per billion.
 const PPB: f64 = 1e9;
 
-/// A job that has its turn, but does not fit.
+/// A job that is next in the fair order, but does not fit.
 struct Blocked {
     ticket: Ticket,
     entry: Entry,
     /// Within its priority class, people up to this rank may overtake it.
     rank_max: f64,
-    /// What will be free when it starts.
+    /// The resources that will be free when the job starts.
     later: Room,
 }
 
@@ -84,8 +85,8 @@ impl Queue {
                 continue;
             }
 
-            // A model may use what is held for a job that waits for other jobs, because it will
-            // give way to that job.
+            // A model may use the resources that are held for a blocked job, because it is unloaded
+            // when that job needs them.
             let ahead = blocked.values().filter(|_| !is_model);
             if let Some(room) =
                 self.room_to_overtake(&entry, &free, line.iter().chain(ahead.clone()), now_ms)
@@ -94,8 +95,8 @@ impl Queue {
                 return Some(ticket);
             }
 
-            // The entry cannot start now. It joins the line if the models' room would let it start.
-            // Otherwise, resources are held for it.
+            // The entry cannot start now. It joins the line if unloading the models would let it
+            // start. Otherwise, resources are held for it.
             let has_place = line
                 .iter()
                 .any(|waiter| waiter.entry.claim.person == person);
@@ -200,8 +201,9 @@ impl Queue {
         })
     }
 
-    /// Returns what remains of `free` beside what is held for the jobs `ahead`, if the entry fits
-    /// into that.
+    /// Backfill: returns what is left of `free` after holding resources for the blocked jobs
+    /// `ahead`, or `None` if `entry` does not fit into that. In that case, notes since when
+    /// resources have been held idle for the blocked job.
     fn room_to_overtake<'a>(
         &mut self,
         entry: &Entry,

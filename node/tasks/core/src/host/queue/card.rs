@@ -1,9 +1,10 @@
 //! Attribution of a card's used memory to its holders and to other programs.
 //!
-//! The driver reports only the sum, and a holder may use less than it has reserved, or nothing yet.
-//! So the changes are attributed: a rise to the holders, up to their reservations, and a fall to
-//! the others. This can hide another program behind an unused reservation. Therefore the memory of
-//! a holder that leaves *lingers*: it is free only once the driver says so.
+//! The GPU driver reports only the total, and a holder may use less than it has reserved, or
+//! nothing yet. So changes are attributed: a rise to the holders, up to their reservations, and a
+//! fall to other programs. This can hide another program behind an unused reservation. Therefore
+//! the memory of a holder that leaves *lingers*: it counts as free only once the driver reports it
+//! as free.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,8 @@ const LINGER_MS: u64 = 5_000;
 /// A card's memory becomes unknown after this long without a reading.
 const READING_VALID_MS: u64 = 60_000;
 
-/// One GPU and its holders. The three kinds of use add up to the latest reading.
+/// One GPU and its holders. `own_bytes`, `lingering_bytes` and `other_bytes` add up to the latest
+/// reading.
 #[derive(Debug, Default)]
 pub(super) struct Card {
     holders: BTreeMap<Ticket, Holder>,
@@ -113,7 +115,7 @@ impl Card {
             .min(reserved_bytes)
             .min(used_bytes);
 
-        // A fall ends the lingering before it lowers the estimate for other programs.
+        // Attribute a fall to lingering memory first, and only then to other programs.
         let rest_bytes = used_bytes.saturating_sub(self.own_bytes);
         self.lingering_bytes = self
             .lingering_bytes

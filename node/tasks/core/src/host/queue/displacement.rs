@@ -1,4 +1,4 @@
-//! Displacement: running jobs that give way to more important ones.
+//! Displacement (preemption): running jobs that give way to more important ones.
 //!
 //! - A job below the default purpose gives way to every job that is not.
 //! - In an emergency, an ordinary job with checkpoints gives way to disaster response.
@@ -134,8 +134,8 @@ impl Queue {
         displacers.map(|it| it.priority_milli).max().unwrap_or(0)
     }
 
-    /// Returns jobs whose resources let `waiter` start after those `ahead` of it, or `None` if it
-    /// would not fit anyway. Each of them is needed.
+    /// Returns a minimal set of jobs whose resources let `waiter` start after the waiters `ahead`
+    /// of it, or `None` if it would not fit even without all of them.
     fn victims_for(&self, waiter: &Entry, ahead: &[Entry]) -> Option<BTreeSet<Ticket>> {
         let candidates = self.candidates_for(&waiter.claim.priority);
         let mut victims = candidates.iter().copied().collect();
@@ -152,8 +152,8 @@ impl Queue {
         Some(victims)
     }
 
-    /// Returns the jobs that would give way to this priority. Those that are best spared come first:
-    /// the more important, then those that would lose their work, then the older.
+    /// Returns the jobs that would give way to this priority, with the worst victims first: the
+    /// more important, then those that would lose their work, then the older.
     fn candidates_for(&self, priority: &SchedulingPriority) -> Vec<Ticket> {
         let mut candidates: Vec<_> = self
             .entries
@@ -180,11 +180,11 @@ impl Queue {
 
         for (ticket, entry) in &self.entries {
             if entry.claim.giving_way == GivingWay::Suspend && is_victim(*ticket, entry) {
-                let kept = Capacity {
+                let retained = Capacity {
                     cpus: 0,
                     ..entry.held()
                 };
-                room.subtract(kept, entry.claim.is_foreign);
+                room.subtract(retained, entry.claim.is_foreign);
             }
         }
 

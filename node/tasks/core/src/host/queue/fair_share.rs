@@ -12,15 +12,15 @@ use crate::users::person::Person;
 /// The bounds of a round.
 const ROUND_MIN_MS: u64 = 1_000;
 const ROUND_MAX_MS: u64 = 24 * 3_600_000;
-/// Each job that ends shortens the round by one part in this many.
+/// Each job that ends shortens the round by `1 / ROUND_MEMORY_JOBS`, unless the job was longer.
 const ROUND_MEMORY_JOBS: u64 = 100;
 /// A lead decays with this time constant.
 const MEMORY_ROUNDS: f64 = 30.0;
 /// A rank includes what a person's running jobs will use in this time. Otherwise one person would
 /// take all the cores that become free together.
 const LOOKAHEAD_ROUNDS: f64 = 0.5;
-/// Holdings elsewhere count as at most this many of this machine, because reports may be false.
-/// People who all exceed it are ranked by what they hold here.
+/// A person's holdings on other hosts count as at most this many times this machine, because
+/// reports may be false. People who all exceed the cap are ranked by what they hold here.
 const ELSEWHERE_WIDTH_MAX: f64 = 16.0;
 
 #[derive(Clone, Copy, Debug, Default)]

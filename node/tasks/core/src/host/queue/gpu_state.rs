@@ -2,8 +2,8 @@
 
 /// Shares leave at least this much of a card to the driver and a desktop.
 const MARGIN_BYTES: u64 = 1 << 30;
-/// A card can be taken whole while other programs use at most one part in this many, or
-/// [`MARGIN_BYTES`].
+/// A card can be taken whole while other programs use at most `1 / TOLERATED_PARTS` of its memory,
+/// or [`MARGIN_BYTES`] if that is more.
 const TOLERATED_PARTS: u64 = 8;
 
 /// The GPUs that a job or a model needs.
@@ -43,8 +43,8 @@ impl GpuNeed {
         }
     }
 
-    /// Returns what it reserves on each of its cards. Even an empty share keeps a card from being
-    /// taken whole.
+    /// Returns the bytes that this need reserves on each of its cards. A share reserves at least 1,
+    /// so that the card cannot be taken whole.
     pub(super) fn bytes_per_card(self) -> u64 {
         match self {
             Self::None => 0,

@@ -7,7 +7,7 @@ use super::{GpuNeed, GpuState, Queue, Ticket};
 
 /// The interval between readings while the next start may depend on lingering memory.
 const URGENT_READING_MS: u64 = 250;
-/// The same while anything holds or wants a GPU.
+/// The interval between readings while anything holds or wants a GPU.
 const BUSY_READING_MS: u64 = 2_000;
 const IDLE_READING_MS: u64 = 10_000;
 

@@ -15,7 +15,8 @@ use crate::users::person::Person;
 
 /// Maximum number of holdings that one host reports.
 pub const HOLDINGS_MAX: usize = 512;
-/// With a shorter round, a report would be out of date before the next one.
+/// Holdings are exchanged only if a round is at least this long. With shorter rounds, a report
+/// would be stale before the next one arrives.
 const SHARED_ROUND_MIN_MS: u64 = 120_000;
 const REPORTS_PER_ROUND: u64 = 100;
 const REPORT_INTERVAL_MIN_MS: u64 = 10_000;

@@ -31,7 +31,10 @@ impl Queue {
         // none for as long again, even if nobody waits.
         let free = self.room_beside(|_, _| true);
         let is_full = free.machine.cpus == 0 || is_foreign && free.offered.cpus == 0;
-        let full_since_ms = last_start_ms.filter(|_| is_full).unwrap_or(now_ms);
+        let full_since_ms = match last_start_ms {
+            Some(started_ms) if is_full => started_ms,
+            _ => now_ms,
+        };
         let wait_ms = now_ms.saturating_sub(first_arrival_ms.min(full_since_ms));
         load.wait_ms = u32::try_from(wait_ms).unwrap_or(u32::MAX);
         load

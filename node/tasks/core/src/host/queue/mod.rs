@@ -78,8 +78,8 @@ use self::room::Room;
 use crate::users::person::Person;
 
 /// A waiting job's priority rises by this many thousandths each time that jobs of higher classes
-/// have filled the machine. The default purpose then has its turn after six such rounds of disaster
-/// response.
+/// have filled the machine once. For example, a job of the default purpose starts after disaster
+/// response has filled the machine six times.
 const AGEING_MILLI: f64 = 500.0;
 
 /// Identifies a job in a [`Queue`]. Tickets increase in the order of arrival.
@@ -91,9 +91,9 @@ pub struct Ticket(u64);
 pub struct Claim {
     pub person: Person,
     pub priority: SchedulingPriority,
-    /// Its GPUs are whole cards.
+    /// The resources that the job needs. `needs.gpus` counts whole cards.
     pub needs: Capacity,
-    /// The memory that it needs on one shared card, if it needs no whole card.
+    /// The memory that the job needs on one shared card, if it needs no whole card.
     pub gpu_share_bytes: Option<u64>,
     /// True if another node has sent the job, so that the owner's limits apply.
     pub is_foreign: bool,
@@ -116,7 +116,7 @@ pub struct Demand {
 enum Kind {
     Job,
     Reservation,
-    /// It is parked while it is loaded.
+    /// A model. It is in [`Stage::Parked`] while it is loaded.
     Model,
 }
 
@@ -148,13 +148,13 @@ struct Entry {
     claim: Claim,
     stage: Stage,
     kind: Kind,
-    /// True for the first job of a newcomer to a host that is at work, until it starts.
+    /// True for the first job of a newcomer to a host that is running other jobs, until it starts.
     is_newcomer: bool,
     precedence: Precedence,
     arrived_ms: u64,
     started_ms: u64,
-    /// When the wait for becoming overdue began: at the arrival, or at the latest start of a job
-    /// like this one.
+    /// When the timer for becoming overdue started: at the job's arrival, or at the latest start of
+    /// a job of the same person and size.
     served_ms: u64,
     /// The latest start of such a job on another host.
     served_elsewhere_ms: u64,
@@ -180,8 +180,7 @@ pub struct Queue {
     cards: Vec<Card>,
     waiting_max: usize,
     entries: BTreeMap<Ticket, Entry>,
-    /// The waiters that would start if no model were loaded, in the order in which they came to
-    /// that state.
+    /// The waiters that would start if no model were loaded, first come, first served.
     line: Vec<Ticket>,
     shares: FairShare,
     next_ticket: u64,
@@ -440,10 +439,10 @@ impl Queue {
         }
         self.remove(ticket, now_ms);
 
-        // A person who lets the host empty itself for a grant, and then does not use it, pays for
-        // that time.
+        // Charge a person for the time that the host held resources idle for a grant that was never
+        // used.
         let is_unused_grant = entry.kind == Kind::Reservation && !entry.wants_to_run();
-        if let Some(since_ms) = entry.holding_since_ms.filter(|_| is_unused_grant) {
+        if is_unused_grant && let Some(since_ms) = entry.holding_since_ms {
             self.shares.charge(
                 entry.claim.person,
                 entry.claim.needs,
@@ -583,7 +582,7 @@ impl Queue {
         entry.blocked_at = None;
         entry.is_newcomer = false;
         if entry.claim.giving_way == GivingWay::Suspend {
-            // It has given up its cores, which is all that it owed.
+            // A suspended job gives way by releasing its cores, so its displacement is complete.
             entry.displacer = None;
         }
 

@@ -13,9 +13,9 @@ impl Queue {
         })
     }
 
-    /// Returns whether a model should give way: a waiter that would start without the models lacks
-    /// host memory or GPU memory that this one holds. A waiter asks only for the cards on which the
-    /// models hold the least that it lacks.
+    /// Returns whether a model should be unloaded, because a waiter in the line needs host memory
+    /// or GPU memory that the model holds. Among GPUs, a waiter claims only the cards on which the
+    /// least memory must be freed.
     pub fn is_awaited(&self, ticket: Ticket) -> bool {
         let Some(model) = self.entries.get(&ticket) else {
             return false;

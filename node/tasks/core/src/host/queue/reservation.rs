@@ -50,8 +50,8 @@ impl Queue {
         })
     }
 
-    /// Takes back the resources of a granted reservation whose job is not ready. That job will go
-    /// first.
+    /// Takes back the resources of a granted reservation whose job is not ready. When the job is
+    /// ready, it goes ahead of the fair order.
     pub fn defer(&mut self, ticket: Ticket, now_ms: u64) {
         if self.turn(ticket, now_ms).is_some() {
             self.set_stage(ticket, Stage::Deferred, now_ms);
@@ -103,8 +103,9 @@ impl Queue {
         free.without(&successor, &free)
     }
 
-    /// Keeps room for the deferred reservations like `entry`. Granting it to the same backlog again
-    /// would bind all its tasks to this host during one environment build.
+    /// Subtracts from `free` the resources of deferred reservations like `entry`. Granting those
+    /// resources to the same backlog again would bind all of its tasks to this host while one
+    /// environment is built.
     pub(super) fn without_promised(&self, free: Room, entry: &Entry) -> Room {
         if entry.kind != Kind::Reservation {
             return free;

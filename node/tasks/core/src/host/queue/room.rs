@@ -59,7 +59,8 @@ impl Room {
             .collect()
     }
 
-    /// Returns what remains beside an entry that starts once the host is in the state `later`.
+    /// Returns this room minus the resources that `entry` needs. Its GPUs are chosen among those
+    /// that have room in the state `later`.
     pub(super) fn without(&self, entry: &Entry, later: &Self) -> Self {
         let mut room = self.clone();
         room.subtract(entry.missing(), entry.claim.is_foreign);

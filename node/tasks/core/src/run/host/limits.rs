@@ -15,20 +15,21 @@ const PLACES: usize = IN_PROGRESS_MAX * (RUNS_PER_FREE_PLACE + 1) / RUNS_PER_FRE
 /// A person may have this many runs in progress for each place that the node has left. So the
 /// people of one node converge to equal numbers (dynamic thresholds; Choudhury and Hahne, 1998).
 pub(in crate::run) const RUNS_PER_FREE_PLACE: usize = 7;
-/// A run in progress takes one place for each started amount of this size that its arguments take
-/// in memory.
+/// A run in progress takes one place for each `PLACE_BYTES` of memory that its arguments take,
+/// rounded up.
 pub(in crate::run) const PLACE_BYTES: usize = 256 << 10;
 /// Maximum number of one requester's free runs, including those that have ended.
 pub(in crate::run) const FREE_RUNS_MAX: usize = 1_024;
-/// Maximum number of paid runs, of one requester and of all.
+/// Maximum number of one requester's paid runs.
 const PAID_RUNS_MAX: usize = 512;
+/// Maximum number of paid runs of all requesters together.
 const ALL_PAID_RUNS_MAX: usize = 2_048;
 /// Number of places for one requester's paid jobs in progress, per sandbox slot.
 const PAID_PLACES_PER_SLOT: usize = 128;
 /// A requester with this many bytes of uncollected output gets no further paid runs.
 const UNPAID_BYTES_MAX: u64 = 1 << 30;
-/// A result that has waited this long for its requester gives way to a new order. Strangers could
-/// otherwise fill the table.
+/// A paid result that is uncollected for this long may be evicted for a new order. Untrusted
+/// requesters could otherwise fill the table.
 const UNPAID_MS: u64 = 3_600_000;
 
 /// The limits that depend on the machine.
@@ -55,7 +56,7 @@ impl<O> HostRuns<O> {
             return Ok(());
         };
         check_in_progress(requester, terms, limits)?;
-        while let Err(full) = self.check_kept(node, terms.billing, limits) {
+        while let Err(full) = self.check_stored_runs(node, terms.billing, limits) {
             let Some((owner, id)) = self.oldest_unwanted(node, terms.billing, now) else {
                 return Err(full);
             };
@@ -64,7 +65,12 @@ impl<O> HostRuns<O> {
         Ok(())
     }
 
-    fn check_kept(&self, node: NodeId, billing: Billing, limits: Limits) -> Result<(), Failure> {
+    fn check_stored_runs(
+        &self,
+        node: NodeId,
+        billing: Billing,
+        limits: Limits,
+    ) -> Result<(), Failure> {
         let own_runs = self
             .requesters
             .get(&node)
@@ -107,8 +113,8 @@ impl<O> HostRuns<O> {
         Ok(())
     }
 
-    /// Returns the ended run that gives way first: an orphan of the same requester, or anyone's
-    /// overdue paid run.
+    /// Returns the ended run to evict first: an orphan of the same requester, or anyone's overdue
+    /// paid run.
     fn oldest_unwanted(
         &self,
         node: NodeId,
@@ -119,7 +125,7 @@ impl<O> HostRuns<O> {
         for (&owner, requester) in &self.requesters {
             for (&id, run) in &requester.runs {
                 let Some(expires) = run.expires else { continue };
-                let gives_way = match billing {
+                let is_evictable = match billing {
                     Billing::Own => false,
                     Billing::Free => {
                         owner == node && !run.is_paid() && requester.ignored_ms(run) >= ORPHAN_MS
@@ -129,7 +135,7 @@ impl<O> HostRuns<O> {
                     }
                 };
 
-                if gives_way && oldest.is_none_or(|(earliest, ..)| expires < earliest) {
+                if is_evictable && oldest.is_none_or(|(earliest, ..)| expires < earliest) {
                     oldest = Some((expires, owner, id));
                 }
             }

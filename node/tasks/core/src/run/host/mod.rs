@@ -30,11 +30,11 @@ pub(super) const UNWANTED_MS: u64 = 150_000;
 /// A held run occupies resources, so it waits only this long for a silent requester. This allows
 /// for a restart.
 const HOLD_SILENCE_MAX: SpanMs = SpanMs(60_000);
-/// The session of a requester without runs is remembered for this long. No request is under way for
-/// longer.
+/// The session of a requester without runs is remembered for this long, which is longer than any
+/// request can be in flight.
 const SESSION_MS: u64 = 300_000;
-/// The result of a run that was shorter than the first time is stored after the second. Most are
-/// released before.
+/// The result of a run shorter than `SHORT_RUN_MS` is written to disk only after
+/// [`STORE_DELAY_MS`]. Most such results are released before that, which saves the write.
 const SHORT_RUN_MS: u64 = 1_000;
 const STORE_DELAY_MS: u64 = 500;
 /// While a requester has this many runs queued, its changes are collected for [`BATCH_MS`] before
@@ -159,14 +159,14 @@ impl<O> HostRuns<O> {
         limits: Limits,
         now: TimeMs,
     ) -> Result<Applied, Superseded> {
-        let requester = self.hear(from, batch.session, now)?;
+        let requester = self.on_request(from, batch.session, now)?;
         let mut applied = Applied {
             epoch: requester.epoch,
             refusals: Vec::new(),
         };
 
-        // The requester no longer waits for a batch that was overtaken, and has repeated what it
-        // still wants.
+        // Ignore a batch that arrives out of order. The requester no longer waits for it, and has
+        // repeated the commands that it still needs.
         if batch.sequence <= requester.sequence {
             return Ok(applied);
         }
@@ -186,7 +186,7 @@ impl<O> HostRuns<O> {
     /// # Errors
     /// Fails if the requester has begun a later session.
     pub fn on_watch(&mut self, from: NodeId, watch: &Watch, now: TimeMs) -> Result<(), Superseded> {
-        self.hear(from, watch.session, now).map(drop)
+        self.on_request(from, watch.session, now).map(drop)
     }
 
     /// Returns `None` if a watch has nothing to report. Otherwise returns how long to collect
@@ -201,7 +201,8 @@ impl<O> HostRuns<O> {
         };
         changes_after(requester, watch.after).next()?;
 
-        // The next watch takes a round trip to arrive, and a short run ends before that.
+        // If the changed runs are only queued or running, wait one round trip. A short run finishes
+        // in that time, which saves a second watch.
         let mut changed = changes_after(requester, watch.after);
         if changed.all(|(_, id)| requester.runs.get(&id).is_some_and(Run::is_under_way)) {
             return Some(round_trip_ms);
@@ -273,7 +274,7 @@ impl<O> HostRuns<O> {
         Ok(Changes { cursor, reports })
     }
 
-    /// Gives held runs their start times. The first time counts.
+    /// Gives held runs their start times. A run that already has one ignores further times.
     pub fn on_start_times(&mut self, from: NodeId, StartTimes(times): StartTimes) {
         let Some(requester) = self.requesters.get_mut(&from) else {
             return;
@@ -321,7 +322,7 @@ impl<O> HostRuns<O> {
 
         match run.state {
             State::Failed(_) | State::Withdrawn => self.actions.push_back((of, HostAction::Forget)),
-            // An own result goes straight into the store of its task.
+            // The result of this node's own run goes straight into the store of its task.
             State::Finished { ran_ms, .. }
                 if was_in_progress && run.terms.billing != Billing::Own =>
             {
@@ -460,7 +461,11 @@ impl<O> HostRuns<O> {
     fn deliver_prepaid(&mut self, of: RunRef) -> Option<Uftns> {
         let requester = self.requesters.get_mut(&of.requester)?;
         let run = requester.runs.get_mut(&of.id)?;
-        let price = run.withheld_price().filter(|_| run.serial == of.serial)?;
+        if run.serial != of.serial {
+            return None;
+        }
+
+        let price = run.withheld_price()?;
         run.deliver();
         requester.on_changed(of.id);
         Some(price)
@@ -516,8 +521,8 @@ impl<O> HostRuns<O> {
                     self.actions.push_back((of, HostAction::Amend(order)));
                 }
             }
-            // A host that takes no new work must still hand out its results, so a repeated free
-            // order is not judged.
+            // A repeated free order skips admission, because a host that takes no new work must
+            // still hand out its results.
             Command::Order(_) | Command::Amend(_) | Command::Follow => {}
             Command::Withdraw | Command::Stop if !run.is_in_progress() => {}
             Command::Withdraw => self.actions.push_back((of, HostAction::Withdraw)),
@@ -566,8 +571,9 @@ impl<O> HostRuns<O> {
         Ok(())
     }
 
-    /// Removes a run that its requester has not released. A new epoch makes a session that follows
-    /// it find out.
+    /// Removes a run that its requester has not released. If the current session follows the run,
+    /// begins a new epoch. The requester then asks for all of its runs again, and learns of the
+    /// loss.
     fn expire(&mut self, node: NodeId, id: RunId, now: TimeMs) {
         let epoch = Epoch(self.next_number());
         let requester = self.requester(node, now);
@@ -604,8 +610,8 @@ impl<O> HostRuns<O> {
         self.actions.push_back((removed, action));
     }
 
-    /// Like [`Self::session`], for a request that has just arrived.
-    fn hear(
+    /// Notes that a request has arrived, and returns its requester like [`Self::session`].
+    fn on_request(
         &mut self,
         from: NodeId,
         session: Session,
@@ -617,7 +623,7 @@ impl<O> HostRuns<O> {
         Ok(requester)
     }
 
-    /// Returns a requester, after it has begun `session` if that is new.
+    /// Returns a requester, and first begins `session` if that is newer than its current one.
     fn session(
         &mut self,
         from: NodeId,

@@ -9,7 +9,7 @@ use super::run::{Attention, Run};
 use crate::order::RunId;
 use crate::run::protocol::{Epoch, Session};
 
-/// A requester counts as present while the signs of it are at most this far apart.
+/// A requester counts as continuously online while it is seen at least this often.
 const PRESENCE_GAP_MS: u64 = 60_000;
 
 #[derive(Debug)]

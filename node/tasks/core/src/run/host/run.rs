@@ -122,12 +122,12 @@ pub(super) struct Run {
     pub(super) attention: Attention,
 }
 
-/// Whether the requester's current session has named a run.
+/// Whether the requester's current session follows a run, by having sent a command for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attention {
-    /// It has. The run's latest change has this version.
+    /// The session follows the run, whose latest change has this version.
     Followed { version: u64 },
-    /// Only an earlier session has, which was last heard at this time.
+    /// Only an earlier session followed the run. That session was last heard at this time.
     Ignored { since: TimeMs },
 }
 
@@ -162,7 +162,7 @@ impl Run {
         let billing = self.terms.billing;
         match (&mut self.state, event) {
             (State::Failed(_) | State::Withdrawn, _) => return false,
-            // An amendment has overtaken the event.
+            // The event is stale: the price limit was raised after the job had paused.
             (_, RunEvent::Unfunded { limit, .. }) if Some(limit) != billing.limit() => {
                 return false;
             }

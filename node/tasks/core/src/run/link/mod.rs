@@ -13,7 +13,7 @@ use mesh30k_types::time::MeshTimeUs;
 
 use self::plan::NATIVE_PATIENCE_MS;
 pub use self::plan::{OnSilence, Pace, Patience, Plan};
-use self::run::{Contact, Run, State, Wish};
+use self::run::{Contact, Run, RunIntent, State};
 pub use self::run::{Outcome, Phase, View};
 use super::protocol::{
     Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Epoch, Session, StartTimes,
@@ -23,19 +23,19 @@ use crate::order::RunId;
 
 /// Timeout of a request. It covers the host's wait for a block, and its longest hold of a watch.
 const TIMEOUT_MS: u64 = 8_000;
-/// The same if a run is [urgent](Patience::is_urgent).
+/// Timeout of a watch if a run is [urgent](Patience::is_urgent).
 const URGENT_TIMEOUT_MS: u64 = 4_000;
 const START_TIMEOUT_MS: u64 = 1_000;
-/// How long a host holds a watch if some run has little patience, and otherwise.
+/// How long a host holds a watch (long poll): short if any run has little patience, else long.
 const SHORT_HOLD_MS: u32 = 1_000;
 const LONG_HOLD_MS: u32 = 5_000;
 /// A batch ends before the order that would exceed this size. After a request without an answer,
 /// the next one of its kind carries a single order or result, so that it also gets through a slow
 /// connection.
 const BATCH_BYTES_MAX: u32 = 256 << 10;
-/// Delay before a request without an answer is repeated, while a run waits for it and while only
-/// releases do.
+/// Backoff for an unanswered request that a run waits for.
 const RETRY: Backoff = Backoff::from_millis(50, 1_000);
+/// Backoff for an unanswered request when the link has no runs, and only sends releases.
 const RELEASE_RETRY: Backoff = Backoff::from_millis(500, 30_000);
 /// A link without runs gives up its releases after this long. The host then treats those runs as
 /// orphans.
@@ -129,11 +129,12 @@ pub struct Link<D> {
     epoch: Option<Epoch>,
     cursor: Option<Cursor>,
     runs: BTreeMap<RunId, Run<D>>,
-    /// The command that each run needs next. A run that was released or detached is only here.
+    /// The next command to send for each run. A released or detached run has an entry here, but
+    /// none in `runs`.
     outbox: BTreeMap<RunId, Command<()>>,
     start_times: BTreeMap<RunId, MeshTimeUs>,
     commands: Channel<Vec<(RunId, Command<()>)>>,
-    /// The watch in flight has the time at which it was sent.
+    /// The value in flight is the time at which the watch was sent.
     watch: Channel<TimeMs>,
     starts: Channel<Vec<RunId>>,
     /// When the host last answered a watch.
@@ -205,7 +206,7 @@ impl<D: Clone> Link<D> {
     /// have it.
     pub fn resume(&mut self, id: RunId, plan: Plan, age_ms: u64, now: TimeMs) {
         let mut run = Run::new(plan, State::Accepted, now);
-        // Until the host reports it, the run is taken to have run all the time.
+        // Until the host reports the run, assume that it has been running since it was ordered.
         run.ran = Some((age_ms, now));
         if !plan.patience.is_repeatable {
             run.excuse_until(now.plus_ms(RECONNECT_MS));
@@ -217,11 +218,11 @@ impl<D: Clone> Link<D> {
     pub fn command(&mut self, id: RunId, command: RunCommand, now: TimeMs) {
         match command {
             RunCommand::Renew(plan) => self.renew(id, plan),
-            RunCommand::Withdraw => self.wish(id, Wish::Withdraw, Command::Withdraw),
-            RunCommand::Stop => self.wish(id, Wish::Stop { since: now }, Command::Stop),
+            RunCommand::Withdraw => self.set_intent(id, RunIntent::Withdraw, Command::Withdraw),
+            RunCommand::Stop => self.set_intent(id, RunIntent::Stop { since: now }, Command::Stop),
             RunCommand::StartAt(at) => _ = self.start_times.insert(id, at),
-            RunCommand::Release => self.let_go(id, Command::Release, now),
-            RunCommand::Detach => self.let_go(id, Command::Stop, now),
+            RunCommand::Release => self.remove_run(id, Command::Release, now),
+            RunCommand::Detach => self.remove_run(id, Command::Stop, now),
             RunCommand::Forget => self.forget(id),
         }
     }
@@ -291,7 +292,7 @@ impl<D: Clone> Link<D> {
         let is_urgent = patience().any(|patience| patience.is_urgent);
         let is_impatient =
             is_urgent || patience().any(|patience| patience.base_ms < NATIVE_PATIENCE_MS);
-        // After a silence, the host should show at once that it is back.
+        // After a silence, ask for an immediate answer, to learn quickly that the host is back.
         let hold_ms = match self.silence {
             Some(_) => 0,
             None if is_impatient => SHORT_HOLD_MS,
@@ -404,8 +405,8 @@ impl<D: Clone> Link<D> {
 
         for (id, run) in &mut self.runs {
             let before = (run.contact, run.is_pending());
-            // The host may have come back since the last watch, so that says nothing about a later
-            // run.
+            // A failed watch says nothing about a run that was ordered after it, because the host
+            // may have come back since.
             let silence = self
                 .silence
                 .as_ref()
@@ -423,7 +424,7 @@ impl<D: Clone> Link<D> {
         }
     }
 
-    /// Notes that this machine was suspended, so that the silence since then is its own.
+    /// Notes that this machine was suspended, so that the host is not blamed for the silence.
     pub fn on_wake(&mut self, now: TimeMs) {
         self.excuse(|_| true, now);
     }
@@ -441,7 +442,7 @@ impl<D: Clone> Link<D> {
         // silence is found again.
         self.outbox.insert(id, command);
         self.changed.insert(id);
-        // What is known about the host may be old. The new run gets its own try at once.
+        // Skip the backoff, because the host may have recovered. The new run is tried at once.
         self.commands.not_before = TimeMs(0);
     }
 
@@ -462,7 +463,7 @@ impl<D: Clone> Link<D> {
         self.changed.insert(id);
     }
 
-    fn let_go(&mut self, id: RunId, last: Command<()>, now: TimeMs) {
+    fn remove_run(&mut self, id: RunId, last: Command<()>, now: TimeMs) {
         self.forget(id);
         self.outbox.insert(id, last);
         self.used = now;
@@ -474,9 +475,9 @@ impl<D: Clone> Link<D> {
         self.start_times.remove(&id);
     }
 
-    fn wish(&mut self, id: RunId, wish: Wish, command: Command<()>) {
+    fn set_intent(&mut self, id: RunId, intent: RunIntent, command: Command<()>) {
         if let Some(run) = self.runs.get_mut(&id).filter(|run| run.is_pending()) {
-            run.wish = wish;
+            run.intent = intent;
             self.outbox.insert(id, command);
         }
     }
@@ -529,12 +530,11 @@ impl<D: Clone> Link<D> {
         self.on_epoch(epoch);
         let mut refusals: BTreeMap<_, _> = refusals.into_iter().collect();
         for (id, command) in sent {
-            // A run with the id of a release was ordered after it.
-            let Some(run) = self
-                .runs
-                .get_mut(id)
-                .filter(|_| *command != Command::Release)
-            else {
+            // If a run has the id of a released one, it was ordered again after this batch.
+            if *command == Command::Release {
+                continue;
+            }
+            let Some(run) = self.runs.get_mut(id) else {
                 continue;
             };
             match refusals.remove(id) {
@@ -583,7 +583,7 @@ impl<D: Clone> Link<D> {
         self.silence = None;
     }
 
-    /// Names all runs again if the host has begun a new epoch.
+    /// Asks for all runs again if the host has begun a new epoch, because it may have lost some.
     fn on_epoch(&mut self, epoch: Epoch) {
         if self
             .epoch
@@ -599,7 +599,8 @@ impl<D: Clone> Link<D> {
         }
     }
 
-    /// The other session is from before a restart, when this machine's clock was ahead.
+    /// Raises this link's session number above the one that the host knows. That session is from
+    /// before a restart, when this machine's clock was ahead.
     fn on_superseded(&mut self, Superseded(other): Superseded) {
         if other > self.session {
             self.session = Session(other.0.saturating_add(1));

@@ -7,14 +7,16 @@ use crate::order::{Work, fuel_for};
 use crate::record::Submission;
 use crate::schedule::Candidate;
 
-/// The shortest patience with the host of a WASI job, which can run twice without harm.
+/// The shortest patience (time that a host may be silent) for a WASI job, which can run twice
+/// without harm.
 const JOB_PATIENCE_MS: u64 = 3_000;
-/// The same for a call to an attached agent. This is twice the usual lease, so the agent's program
-/// has stopped by then.
+/// The shortest patience for a call to an attached agent. This is twice the usual lease, so the
+/// agent's program has stopped by then.
 const CALL_PATIENCE_MS: u64 = 30_000;
-/// The same for a native job, and for a part of a group, which cannot move.
+/// The shortest patience for a native job, and for a part of a group, which cannot move.
 pub(super) const NATIVE_PATIENCE_MS: u64 = 60_000;
-/// The patience grows to this share of the time for which the run has run, up to a maximum.
+/// The patience grows to the run's running time divided by this, up to [`AGED_PATIENCE_MS_MAX`].
+/// For example, the host of a run that has run for an hour may be silent for 30 minutes.
 const AGE_DIVISOR: u64 = 2;
 const AGED_PATIENCE_MS_MAX: u64 = 3_600_000;
 /// The shortest patience of a requester that reaches no other node, if a second run may do harm.
@@ -42,8 +44,8 @@ pub struct Plan {
 /// How long a host may be silent, and what happens then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// The patience with a young run, in milliseconds. With 0, the first request without an answer
-    /// ends it.
+    /// How long the host of a young run may be silent, in milliseconds. With 0, the first
+    /// unanswered request counts as silence.
     pub base_ms: u64,
     pub on_silence: OnSilence,
     /// True if the requester needs to know quickly that the host is gone. A slow host then looks
@@ -60,9 +62,9 @@ pub struct Patience {
 pub enum OnSilence {
     /// The link keeps the run, and repeats its order. The dispatcher may start a second run.
     Wait,
-    /// The same, except that an order without an answer ends the run.
+    /// Like [`Self::Wait`], except that an unanswered order ends the run.
     WaitIfAccepted,
-    /// The run ends when the patience does, or with an order that has no answer.
+    /// The run ends when the patience runs out, or when its order is unanswered.
     GiveUp,
 }
 
@@ -151,7 +153,8 @@ impl Patience {
         if self.base_ms == 0 {
             return 0;
         }
-        // The ranks do not need their requester, so its own outage must not end them.
+        // Ranks keep running without their requester, so an outage of the requester must not end
+        // them.
         if self.is_awaited {
             return if is_isolated {
                 AGED_PATIENCE_MS_MAX

@@ -28,8 +28,8 @@ pub enum Phase {
     Silent,
     /// The run has ended, and this node fetches its output.
     Collecting,
-    /// This node checks the receipt. The attempt runs to its end, so that a hedge does not hide a
-    /// lie.
+    /// This node verifies the receipt. The attempt is never aborted in this phase, so that a faster
+    /// hedge cannot hide a false receipt.
     Verifying,
 }
 
@@ -51,8 +51,7 @@ pub enum Outcome<D> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View<D> {
     pub phase: Phase,
-    /// For how long the run had run at the time of the view, as far as its host has been heard. 0
-    /// before its start.
+    /// The run's running time when its host was last heard, or 0 before its start.
     pub running_ms: u64,
     /// Set once a held run has started.
     pub start: Option<Started>,
@@ -84,7 +83,7 @@ pub(super) enum Contact {
 
 /// What the requester wants of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum RunIntent {
     Finish,
     Withdraw,
     Stop { since: TimeMs },
@@ -96,16 +95,16 @@ pub(super) struct Run<D> {
     pub(super) plan: Plan,
     pub(super) state: State<D>,
     pub(super) contact: Contact,
-    pub(super) wish: Wish,
+    pub(super) intent: RunIntent,
     start: Option<Started>,
-    /// The run time of the last report that had one, and when that came.
+    /// The latest reported running time, and when that report arrived.
     pub(super) ran: Option<(u64, TimeMs)>,
     fuel: u64,
     checkpoint_version: u32,
     pub(super) ordered: TimeMs,
     /// Neither silence nor slowness counts before this time.
     excused_until: TimeMs,
-    /// The same for slowness alone.
+    /// Slowness does not count before this time.
     paced_since: TimeMs,
 }
 
@@ -140,7 +139,7 @@ impl<D> Run<D> {
             plan,
             state,
             contact: Contact::Heard,
-            wish: Wish::Finish,
+            intent: RunIntent::Finish,
             start: None,
             ran: None,
             fuel: 0,
@@ -209,7 +208,7 @@ impl<D> Run<D> {
             Status::Withheld(delivery) => State::Concluded(Outcome::Withheld(delivery)),
             Status::Finished(delivery) => State::Concluded(Outcome::Finished(delivery)),
             Status::Failed(failure) => State::Concluded(Outcome::Failed(failure.into())),
-            Status::Withdrawn if self.wish == Wish::Finish => {
+            Status::Withdrawn if self.intent == RunIntent::Finish => {
                 let failure = Failure::unavailable("the host has given the run up");
                 State::Concluded(Outcome::Failed(failure.into()))
             }
@@ -222,8 +221,8 @@ impl<D> Run<D> {
         if !self.is_pending() {
             return;
         }
-        let outcome = match (&self.state, self.wish) {
-            (State::Ordering | State::Accepted | State::Queued, Wish::Withdraw) => {
+        let outcome = match (&self.state, self.intent) {
+            (State::Ordering | State::Accepted | State::Queued, RunIntent::Withdraw) => {
                 Outcome::Withdrawn
             }
             (State::Ordering, _) => Outcome::Failed(refusal.into()),
@@ -243,8 +242,8 @@ impl<D> Run<D> {
         }
     }
 
-    /// Applies the timeouts. The host was last heard at `heard`, and `error` is why it has not been
-    /// since.
+    /// Applies the timeouts. The host was last heard at `heard`, and `error` is the failure of the
+    /// latest watch, if it failed.
     pub(super) fn on_time(
         &mut self,
         heard: TimeMs,
@@ -259,14 +258,14 @@ impl<D> Run<D> {
             self.excuse_until(now);
         }
 
-        match (self.wish, error) {
-            // A client waits for the stop, so it has no patience, unless this machine is still
-            // reconnecting.
-            (Wish::Stop { .. }, Some(_)) if now < self.excused_until => {}
-            (Wish::Stop { .. }, Some(error)) => {
+        match (self.intent, error) {
+            // A client waits for the stop, so one failed watch ends the run, unless this machine is
+            // still reconnecting.
+            (RunIntent::Stop { .. }, Some(_)) if now < self.excused_until => {}
+            (RunIntent::Stop { .. }, Some(error)) => {
                 self.fail(CallError::Unreachable(error.to_string()))
             }
-            (Wish::Stop { since }, None) if now.since_ms(since) > STOP_MS => {
+            (RunIntent::Stop { since }, None) if now.since_ms(since) > STOP_MS => {
                 self.fail(CallError::Unreachable(
                     "the host has not stopped the run".to_owned(),
                 ));
@@ -324,7 +323,8 @@ impl<D> Run<D> {
     }
 
     fn check_pace(&mut self, now: TimeMs) {
-        // A free run that waits can be withdrawn instead, and a withheld one waits for this node.
+        // The deadline does not apply to a queued free run, which can be withdrawn instead, nor to
+        // a withheld result, which waits for this node's payment.
         let is_paced = match self.state {
             State::Running => true,
             State::Concluded(_) => false,

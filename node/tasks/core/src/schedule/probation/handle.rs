@@ -168,7 +168,8 @@ impl State {
         let probation = &self.probation;
         let granted = self.granted.get(&on).map_or(0, BTreeSet::len);
         let placed = u32::try_from(granted).unwrap_or(u32::MAX);
-        // A host may break while an earlier task still runs there and makes it seem healthy.
+        // Unlike `Probation::admits`, always limit the suspected failures. A host may break while
+        // an earlier task still runs there and makes it seem healthy.
         probation.is_trusted(on)
             || probation.suspected(on) < TRIAL_PARTS as usize
                 && probation.admits(sequence, on, placed)

@@ -36,7 +36,7 @@ pub struct CacheLease {
 impl Caches {
     /// Opens the caches in `dir`. Blocks.
     pub fn open(dir: &Path, quota_bytes: u64) -> io::Result<Self> {
-        // `trim` chooses better than a plain LRU order.
+        // Open without a quota, because `trim` chooses better victims than plain LRU order.
         let caches = Self(Arc::new(Cache {
             quota_bytes,
             ..Cache::open(dir, u64::MAX)?
@@ -141,8 +141,8 @@ impl Caches {
     }
 }
 
-/// Selects the unused entries to evict. One that exceeds the whole quota cannot stay, so it
-/// displaces no other.
+/// Selects the unused entries to evict. An entry that exceeds the whole quota is evicted anyway, so
+/// it does not cause the eviction of others.
 fn victims(oldest_first: &[Entry], quota_bytes: u64, disk_deficit_bytes: u64) -> Vec<Hash> {
     let is_unused = |entry: &&Entry| Arc::strong_count(&entry.prefix.0) == 1;
     let total = |entries: &[&Entry]| {

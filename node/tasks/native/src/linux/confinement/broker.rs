@@ -37,7 +37,7 @@ use crate::protocol::Access;
 
 /// Each blocking `connect` gets a thread, up to this many. Further calls wait.
 const THREADS_MAX: usize = 64;
-/// The place of the port in `sockaddr_in` and in `sockaddr_in6`.
+/// The position of the port in `sockaddr_in` and in `sockaddr_in6`.
 const PORT_BYTES: Range<usize> = 2..4;
 
 pub(crate) struct Broker {
@@ -198,7 +198,8 @@ impl Broker {
 
     fn listen(&self, socket: OwnedFd, backlog: libc::c_int) -> io::Result<Verdict> {
         if let Some(router) = &self.router {
-            // On a socket of the host, the job could be reached by others than its submitter.
+            // If the job listened on a socket of the host, anyone could reach it, not only its
+            // submitter.
             if !router.is_inside(&socket)? {
                 return Err(Errno::ACCESS.into());
             }
@@ -258,8 +259,8 @@ impl Broker {
                     sys::connect(&socket, &address).map(|()| Verdict::Done)
                 });
             }
-            // Without the network, the namespaces confine every other call, whatever its address is
-            // by then.
+            // If the job has no network access, its namespaces confine every other call. So the
+            // call may continue, even if the job changes the address after this check.
             _ if self.router.is_some() && !self.access.has_network => return Ok(Verdict::Continue),
             Some((_, Route::Sandbox)) => None,
             Some((_, Route::Host)) => {
@@ -318,7 +319,7 @@ impl Broker {
     ) -> io::Result<Option<OwnedFd>> {
         if let Some(destination) = ip_address(address)? {
             // Programs connect UDP sockets to find routes. Denying that would gain nothing, because
-            // `sendto` is open.
+            // `sendto` is not filtered.
             if sockopt::socket_type(socket)? != SocketType::DGRAM {
                 network::check_destination(
                     &self.access,

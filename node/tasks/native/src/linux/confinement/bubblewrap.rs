@@ -34,7 +34,8 @@ use crate::view::{self, STANDARD_PATH, SYSTEM_DIRS};
 /// Every job finds its working directory here, even if it starts at another path.
 pub(crate) const WORK_DIR: &str = "/job";
 pub(crate) const TEMP_DIR: &str = "/tmp";
-/// These show one directory. Neither is a link, so a working directory below them keeps its path.
+/// Both paths are mounts of the same directory. Neither is a link, so a working directory below
+/// them keeps its path.
 pub(crate) const TEMP_DIRS: [&str; 2] = [TEMP_DIR, "/var/tmp"];
 /// A job with its own user appears as `nobody`, whom `/etc/passwd` knows.
 const NOBODY: &str = "65534";
@@ -53,7 +54,8 @@ const DEVICE_LINKS: [(&str, &str); 5] = [
     ("/dev/stderr", "/proc/self/fd/2"),
     ("/dev/ptmx", "pts/ptmx"),
 ];
-/// Says that the namespaces are complete, and keeps them alive until its stdin closes.
+/// A command that prints a line once the namespaces are complete, and keeps them alive until its
+/// stdin closes.
 const PLACEHOLDER: [&str; 3] = ["/bin/sh", "-c", "echo; read -r line"];
 const PROC_FLAGS: libc::c_ulong = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
 
@@ -103,7 +105,7 @@ impl Options {
         )
     }
 
-    /// Shows the job a copy of a file, with `lines` before the others.
+    /// Mounts a copy of the host's file at `path`, with `lines` prepended.
     fn prepend(&mut self, path: &str, lines: &str) -> io::Result<()> {
         let file = inheritable_file(&[lines.as_bytes(), &fs::read(path)?].concat())?;
         self.add("--ro-bind-data", &[&file.as_raw_fd().to_string(), &path]);
@@ -259,7 +261,7 @@ impl Bubblewrap {
     }
 
     /// Runs in the helper's child. Enters the namespaces, and returns in the first process of a new
-    /// PID namespace, with the counter of that.
+    /// PID namespace. The result is that namespace's PID counter.
     pub(crate) fn enter(&self, launch: &Launch, work_dir: &Path) -> io::Result<Option<PidCounter>> {
         if let Some(switch) = UserSwitch::of(launch) {
             switch.change_user()?;
@@ -282,7 +284,7 @@ impl Bubblewrap {
             interface::create(launch)?;
         }
 
-        // A kernel without cgroup namespaces only shows the job the name of its cgroup.
+        // Ignore a failure: without a cgroup namespace, the job merely sees the name of its cgroup.
         drop(sys::unshare(libc::CLONE_NEWCGROUP));
 
         // Only a child enters the new PID namespace, so fork and let the parent exit.
@@ -323,7 +325,7 @@ fn inheritable_file(content: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Mounts the terminals, and covers the writable `/proc`.
+/// Mounts `/dev/pts`, and makes `/proc` read-only. For a job with GPUs, only `/proc/sys` is.
 fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {
     let terminals = libc::MS_NOSUID | libc::MS_NOEXEC | libc::MS_RDONLY;
     sys::mount(
@@ -347,8 +349,8 @@ fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {
     )
 }
 
-/// Init keeps its permitted capabilities, because a process cannot inspect or reschedule one that
-/// has more of them.
+/// Clears the effective capabilities. Init keeps its permitted ones, because a job's process cannot
+/// inspect or reschedule a process that has more of them.
 fn disable_capabilities() -> io::Result<()> {
     Ok(set_capabilities(
         None,

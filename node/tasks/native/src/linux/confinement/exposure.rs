@@ -111,7 +111,8 @@ impl Exposure {
         Ok(Self::simplified(rules))
     }
 
-    /// Lets the path of each data set lead to its mount point, unless the job sees that path anyway.
+    /// Adds a link from each data set's host path to its mount point, unless the job sees that path
+    /// anyway.
     pub(crate) fn with_data_set_links(mut self, launch: &Launch) -> Self {
         if launch.confinement == Confinement::Bubblewrap {
             for link in launch.data_sets() {
@@ -123,19 +124,19 @@ impl Exposure {
     }
 
     fn simplified(rules: BTreeMap<PathBuf, Rule>) -> Self {
-        let mut kept = BTreeMap::new();
+        let mut needed = BTreeMap::new();
         for (path, rule) in rules {
-            let is_needed = match path.ancestors().find_map(|parent| kept.get(parent)) {
+            let is_needed = match path.ancestors().find_map(|parent| needed.get(parent)) {
                 None | Some(Rule::Hide) => rule != Rule::Hide,
                 Some(Rule::Read) => matches!(rule, Rule::Hide | Rule::Write),
                 Some(Rule::Write) => rule == Rule::Hide,
                 Some(Rule::Link(_)) => false,
             };
             if is_needed {
-                kept.insert(path, rule);
+                needed.insert(path, rule);
             }
         }
-        Self(kept)
+        Self(needed)
     }
 
     pub(crate) fn paths(&self, wanted: Rule) -> impl Iterator<Item = &Path> {

@@ -87,22 +87,23 @@ pub(crate) fn data_set_ruleset(
     }
 
     let mut ruleset = Ruleset::default()
-        .handle_access(beside_data_sets())
+        .handle_access(guarded_rights())
         .and_then(Ruleset::create)
         .map_err(io::Error::other)?;
-    allow(&mut ruleset, &dir.0.join(STDIN), beside_data_sets())?;
+    allow(&mut ruleset, &dir.0.join(STDIN), guarded_rights())?;
     for link in launch.data_sets() {
         allow_public_files(&mut ruleset, &link.target)?;
     }
     Ok(Some(ruleset))
 }
 
-/// Runs in the namespaces, whose mounts decide about everything else.
+/// Runs inside the namespaces. Allows everything outside the data sets, because the mounts already
+/// restrict that.
 pub(crate) fn allow_all_but_data_sets(ruleset: &mut RulesetCreated) -> io::Result<()> {
     for entry in fs::read_dir("/")? {
         let path = entry?.path();
         if path != Path::new(DATA_DIR) {
-            allow(ruleset, &path, beside_data_sets())?;
+            allow(ruleset, &path, guarded_rights())?;
         }
     }
     Ok(())
@@ -110,7 +111,7 @@ pub(crate) fn allow_all_but_data_sets(ruleset: &mut RulesetCreated) -> io::Resul
 
 /// The rights that Landlock guards inside bubblewrap. Any ruleset guards `Refer`, which moves a file
 /// to another directory.
-fn beside_data_sets() -> BitFlags<AccessFs> {
+fn guarded_rights() -> BitFlags<AccessFs> {
     AccessFs::ReadFile | AccessFs::Execute | AccessFs::Refer
 }
 
@@ -145,8 +146,8 @@ fn is_supported() -> bool {
 }
 
 pub(crate) fn server_ruleset(access: &Access, exposure: &Exposure) -> io::Result<RulesetCreated> {
-    // With a link in place of a granted file, a server would gain the link's target at its next
-    // start.
+    // A server must not create links. If it replaced a granted file with one, it would gain access
+    // to the link's target at its next start.
     let write =
         AccessFs::from_read(VERSION) | AccessFs::WriteFile | AccessFs::Truncate | AccessFs::MakeReg;
     let base = Ruleset::default()

@@ -60,7 +60,7 @@ impl Router {
     /// Chooses the route for a socket of the sandbox.
     pub(super) fn route(&self, socket: &OwnedFd, destination: SocketAddr) -> io::Result<Route> {
         let is_stream = sockopt::socket_type(socket)? == SocketType::STREAM;
-        // Some programs repeat the call to learn whether it has succeeded.
+        // Some programs call `connect` again to learn whether the first call has succeeded.
         if is_stream && getpeername(socket).is_ok() {
             return Ok(Route::Sandbox);
         }
@@ -90,7 +90,7 @@ impl Router {
         })
     }
 
-    /// Waits until the node has a tunnel to `address`. Returns the port at which that begins.
+    /// Waits until the node has a tunnel to `address`. Returns the port of the tunnel's local end.
     pub(super) fn dial(&self, address: SocketAddrV4) -> io::Result<u16> {
         let (mut ours, theirs) = UnixStream::pair()?;
         ours.write_all(&frame(&address)?)?;

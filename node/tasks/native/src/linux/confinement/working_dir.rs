@@ -50,7 +50,7 @@ pub(crate) fn check(wanted: &Path, launch: &Launch, exposure: &Exposure) -> Resu
 
     let in_home = launch.links.iter().filter_map(|link| {
         let path = link.wanted.destination.strip_prefix("~/")?;
-        // The workspace creates the link's parents too, so they cannot lead to a mount point.
+        // The workspace also creates the link's parent directories, so reserve the topmost one.
         Some(Path::new(TEMP_DIRS[0]).join(path.split('/').next()?))
     });
     let targets = launch.links.iter().map(|link| link.target.to_path_buf());

@@ -29,8 +29,8 @@ pub(crate) const HOLE_BYTES_MAX: u64 = 1 << 30;
 const ENTRY_BYTES: usize = 16;
 const SHOWN_NAME_CHARS_MAX: usize = 150;
 
-/// Writes the archive and returns the exit in it. If a successful program's file is left out, the
-/// exit says why.
+/// Writes the archive, and returns it with the exit that it records. If a successful program's
+/// result file is left out, the exit says why.
 pub(crate) fn write(
     launch: &Launch,
     workspace: &Workspace,
@@ -126,7 +126,7 @@ pub(crate) fn hole_bytes(file: &File, metadata: &Metadata) -> io::Result<u64> {
     Ok(if is_sparse { missing_bytes } else { 0 })
 }
 
-/// The files that go into the archive, and the room that remains.
+/// The files that go into the archive, and the remaining budgets.
 struct Selection {
     outputs: Outputs,
     index: OutputIndex,
@@ -138,7 +138,8 @@ struct Selection {
 }
 
 impl Selection {
-    /// Puts the change at this path of the working directory into the archive, or names it.
+    /// Adds the change at this path of the working directory to the archive, or lists the path as
+    /// omitted.
     fn add(&mut self, path: &str, change: Change) -> io::Result<()> {
         let below_out = path
             .strip_prefix(OUT_DIR)

@@ -12,7 +12,7 @@ use crate::protocol::{CacheQuota, HostLink, Launch};
 #[derive(Default)]
 pub(crate) struct CacheUsage {
     pub(crate) total: Usage,
-    /// What they hold above the quota. It counts against the part's own limit.
+    /// The usage above the quota. It counts against the part's own limit.
     pub(crate) excess: Usage,
     pub(crate) has_gaps: bool,
 }
@@ -41,8 +41,8 @@ pub(super) fn recorded(launch: &Launch) -> Usage {
     }
 }
 
-/// Measures the caches after a part, and tells its user about those that are full.
-pub(crate) fn settle(launch: &Launch, stderr: &mut Log) -> io::Result<()> {
+/// Measures the caches after a part, and appends a warning to `stderr` for each full one.
+pub(crate) fn measure_and_warn(launch: &Launch, stderr: &mut Log) -> io::Result<()> {
     for (link, quota) in caches(launch) {
         let bytes = measure(link, quota).usage.allocated_bytes();
         if bytes > quota.bytes {
@@ -69,13 +69,13 @@ fn caches(launch: &Launch) -> impl Iterator<Item = (&HostLink, &CacheQuota)> {
 
 fn measure(link: &HostLink, quota: &CacheQuota) -> Walk {
     let walk = Walk::of(std::slice::from_ref(&link.target.0));
-    // A cache that hides a directory counts as full.
+    // If a directory of the cache is unreadable, count the cache as full.
     let bytes = walk
         .usage
         .allocated_bytes()
         .saturating_add(if walk.has_gaps { quota.bytes } else { 0 });
-    // This must not cost the part its result. The marker is gone if the owner has deleted the
-    // cache.
+    // Ignore a failure, so that the part does not lose its result. The marker is gone if the owner
+    // has deleted the cache.
     drop(
         File::options()
             .write(true)

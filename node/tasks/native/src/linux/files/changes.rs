@@ -68,8 +68,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Reports each change with its path. Those below `out/` come first, so that they get the room
-    /// in the archive.
+    /// Reports each change with its path. Those below `out/` come first, so that they have priority
+    /// if the archive fills up.
     pub(crate) fn run(mut self, work: &ConfinedDir, report: &mut Report<'_>) -> io::Result<()> {
         self.touched.remove("");
         self.walk(work, "", report)?;
@@ -82,7 +82,7 @@ impl<'a> Search<'a> {
     }
 
     fn walk(&mut self, work: &ConfinedDir, top: &str, report: &mut Report<'_>) -> io::Result<()> {
-        // Paths wait here instead of open directories, which could use up the file descriptors.
+        // Queue paths, not open directories, which could use up the file descriptors.
         let mut pending = vec![top.to_owned()];
         while let Some(parent) = pending.pop() {
             self.list(work, &parent, &mut pending, report)?;
@@ -174,8 +174,9 @@ fn overlaps(path: &Path, other: &Path) -> bool {
     path.starts_with(other) || other.starts_with(path)
 }
 
-/// Answers a query about the files of a running part. Only the files of the list can be read. An
-/// unchanged input may be a secret of the submitter, and a dashboard login can ask too.
+/// Answers a query about the files of a running part. Only files that the part has written can be
+/// read, because an unchanged input may be a secret of the submitter, and a dashboard login can
+/// query too.
 pub(crate) fn answer(
     workspace: &Workspace,
     outputs: Outputs,
@@ -201,12 +202,12 @@ pub(crate) fn answer(
             Ok(FileAnswer::List(list.build()))
         }
         FileQuery::Read { path, offset } => {
-            let mut found = None;
+            let mut matching_file = None;
             Search::of_running(workspace, outputs, path.as_ref()).run(
                 &work,
                 &mut |name, change| {
                     match change {
-                        Change::File(file) if name == path => found = Some(file),
+                        Change::File(file) if name == path => matching_file = Some(file),
                         Change::Unreadable(error) => return Err(error),
                         _ => {}
                     }
@@ -214,7 +215,7 @@ pub(crate) fn answer(
                 },
             )?;
 
-            let file = found.ok_or_else(|| {
+            let file = matching_file.ok_or_else(|| {
                 Failure::declined(format!("the job has not written a file {path:.200}"))
             })?;
             Ok(FileAnswer::Read(FileChunk::read(&file, *offset)?))
@@ -231,7 +232,7 @@ fn equals_input(file: &File, input: Option<&Input>) -> io::Result<bool> {
     else {
         return Ok(false);
     };
-    // A result that equals an earlier one is still a result.
+    // A file that the part has rewritten is a result, even if its content is unchanged.
     if modified != Some(modified_time(&rustix::fs::fstat(file)?)) {
         return Ok(false);
     }
@@ -271,7 +272,8 @@ pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
     files
 }
 
-/// `~/tmp` is the user's own directory, although it starts like the names of `mktemp`.
+/// Returns whether a tool has left this path as scratch data. `~/tmp` is the user's own directory,
+/// although it starts like the names of `mktemp`.
 fn is_scratch(path: &Path) -> bool {
     let name = path.strip_prefix("tmp").unwrap_or(path).to_string_lossy();
     SCRATCH_PREFIXES

@@ -44,7 +44,7 @@ impl<'a> Sources<'a> {
 
     fn tree(&mut self, hash: Hash) -> Result<&SentTree, Failure> {
         Ok(match self.trees.entry(hash) {
-            Entry::Occupied(known) => known.into_mut(),
+            Entry::Occupied(cached) => cached.into_mut(),
             Entry::Vacant(missing) => missing.insert(self.channel.fetch_tree(hash)?),
         })
     }
@@ -172,7 +172,7 @@ pub(super) struct Claim(File);
 impl Claim {
     pub(crate) fn new(blob: &Path) -> io::Result<Self> {
         let file = File::open(blob)?;
-        // Without the lock, another part only fails where it could have waited.
+        // Ignore a failure. Without the lock, another part merely fails where it could have waited.
         drop(file.try_lock_shared());
         Ok(Self(file))
     }

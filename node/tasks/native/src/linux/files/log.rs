@@ -1,5 +1,5 @@
-//! The stdout or stderr of a part. It stays in memory while the part is young and the stream is
-//! short.
+//! The stdout or stderr of a part. It stays in memory until it grows large or the supervisor
+//! publishes it.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read as _, Write};

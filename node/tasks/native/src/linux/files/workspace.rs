@@ -48,7 +48,8 @@ use crate::protocol::{HostLink, Launch};
 
 /// The magic numbers of ext4, XFS, Btrfs and F2FS.
 const RELIABLE_TYPES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
-/// If copying the inputs took this long, it is worth waiting as long for the file system's clock.
+/// The longest wait for the file system's clock to advance. The workspace waits only if copying the
+/// inputs took at least as long.
 const CLOCK_WAIT_MAX: Duration = Duration::from_millis(10);
 const XATTR_BYTES_MAX: usize = 4_096;
 const NOW: Timespec = Timespec {
@@ -83,8 +84,8 @@ pub(crate) struct Workspace {
     newest_ns: i128,
     /// Every change since the start of the last part has at least this time.
     sealed_ns: i128,
-    /// True if [`Self::touched_inputs`] has found none, which spares the next reset a second pass
-    /// over them.
+    /// True if [`Self::touched_inputs`] has found no touched input. The next reset can then skip
+    /// the working directory.
     is_work_intact: Cell<bool>,
 }
 
@@ -113,7 +114,7 @@ enum Kind {
 
 struct State {
     stat: Stat,
-    /// Only a directory records them, because a file that has changed is replaced.
+    /// Recorded only for a directory, because a file that has changed is replaced anyway.
     xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -232,8 +233,8 @@ impl Workspace {
 
         self.create_missing(launch, &mut sources)
             .map_err(|failure| {
-                // The disk may have no room for another copy. Then the part waits for one that uses
-                // the same inputs.
+                // The disk may have no room for another copy. If another sandbox holds a copy of
+                // the same inputs, the part can wait until that one has ended.
                 let may_wait = matches!(failure.code, FailureCode::Failed | FailureCode::Internal)
                     && self.claim.take().is_some_and(Claim::release);
                 if may_wait {
@@ -255,13 +256,12 @@ impl Workspace {
         Ok(self.seal(sys::time(ClockId::Monotonic).saturating_sub(started) >= CLOCK_WAIT_MAX)?)
     }
 
-    /// Changes the entries to those of other mounts, and removes the files that do not belong to
-    /// them.
+    /// Replaces the entries with those of `mounts`, and removes the files that no longer belong.
     fn plan(&mut self, mounts: &[Mount], sources: &mut Sources<'_>) -> Result<(), Failure> {
         let mut listings = BTreeMap::new();
         for hash in mounts.iter().map(|mount| mount.tree.hash) {
             let listing = match self.listings.get(&hash) {
-                Some(known) => known.clone(),
+                Some(cached) => cached.clone(),
                 None => sources.listing(hash)?,
             };
             listings.insert(hash, listing);
@@ -326,7 +326,7 @@ impl Workspace {
         Ok(())
     }
 
-    /// Adds the link to a data set or a cache. Like a mount, it hides the inputs at its place.
+    /// Adds the link to a data set or a cache. Like a mount, it hides the inputs at its path.
     fn plan_link(
         &self,
         link: &HostLink,
@@ -427,7 +427,8 @@ impl Workspace {
                 _ => self.create_directory(&path).map_err(cannot_create)?,
             }
 
-            // With a new time, `make` would take a restored target for up to date.
+            // Restore the old modification time. With a new one, `make` would consider a restored
+            // target up to date.
             if kind != Kind::Directory
                 && let Some(time) = modified.or_else(|| original_times.get(&path).copied())
             {
@@ -649,8 +650,8 @@ impl Workspace {
     /// Removes everything that the last part has added or changed. [`Self::fill`] creates what is
     /// then missing.
     pub(crate) fn reset(&mut self) -> io::Result<()> {
-        // We have added this before sealing, so with a coarse clock its directory may look
-        // unchanged.
+        // Always remove stdin. It was added just before sealing, so with a coarse clock its
+        // directory may look unchanged.
         remove_tree(&self.dir.stdin())?;
 
         let mut changed_dirs = Vec::new();
@@ -683,14 +684,14 @@ impl Workspace {
         }
 
         for path in changed_dirs {
-            self.remove_strangers(&path)?;
+            self.remove_unexpected_entries(&path)?;
         }
         Ok(())
     }
 
     /// Removes the entries of a directory that should not exist, and the times that the job may
     /// have given it.
-    fn remove_strangers(&mut self, dir: &OsStr) -> io::Result<()> {
+    fn remove_unexpected_entries(&mut self, dir: &OsStr) -> io::Result<()> {
         let children = fs::read_dir(self.dir.0.join(dir))?
             .map(|child| Ok(Path::new(dir).join(child?.file_name())));
         for path in children.collect::<io::Result<Vec<_>>>()? {

@@ -9,13 +9,14 @@ use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu};
 use crate::linux::{processes, sys};
 use crate::protocol::Launch;
 
-/// The entries of a core's directory that its first, second, third and fourth part lock. Any would
-/// do.
+/// The entries of a core's sysfs directory that the first four parts on that core lock, in order.
+/// The choice of entries is arbitrary.
 const LOCK_FILES: [&str; 4] = [".", "uevent", "topology", "topology/core_id"];
 /// The kernel kills jobs first if the machine runs out of memory.
 const OOM_SCORE: &str = "1000";
 const BATCH_NICENESS: i32 = 19;
-/// Beside one busy program of the owner, an interactive job gets a quarter of a core.
+/// When it competes with one busy program of the owner, an interactive job gets a quarter of a
+/// core.
 const INTERACTIVE_NICENESS: i32 = 5;
 
 /// The cores of one part. Dropping it frees them.

@@ -150,7 +150,8 @@ impl Ranking {
         )?))
     }
 
-    /// Without locks on this file system, every part takes itself for the largest.
+    /// Publishes this part's usage. If the file system has no locks, every part considers itself
+    /// the largest.
     pub(crate) fn publish(&self, usage: Usage) {
         for resource in [Resource::Space, Resource::Inodes] {
             let (start, end) = Self::range(resource, usage);
@@ -185,7 +186,8 @@ impl Ranking {
         !conflict.is_ok_and(|kind| kind != libc::F_UNLCK)
     }
 
-    /// The range is never empty, and never fills the resource's whole range.
+    /// Returns the lock range that encodes `usage`. It is never empty, and never fills the
+    /// resource's whole range.
     fn range(resource: Resource, usage: Usage) -> (i64, i64) {
         let (start, amount) = match resource {
             Resource::Space => (0, usage.allocated_bytes()),
@@ -222,7 +224,7 @@ impl Walk {
         while let Some((parent, name)) = walk.pending.pop() {
             walk.usage.entries += 1;
             let listed = walk.list(parent, &name);
-            walk.note(listed);
+            walk.record_gap(listed);
         }
         walk
     }
@@ -247,8 +249,8 @@ impl Walk {
                     .pending
                     .push((Some(Rc::clone(&handle)), entry.file_name().into())),
                 Ok(metadata) => {
-                    // A further link to a file costs only space in its directory, but that too has
-                    // to be limited.
+                    // A further hard link to a file counts only as an entry, because it costs only
+                    // space in its directory.
                     let bytes = if self.seen.insert(metadata.ino()) {
                         stored_bytes(&metadata)
                     } else {
@@ -256,14 +258,15 @@ impl Walk {
                     };
                     self.usage = self.usage.plus(Usage { bytes, entries: 1 });
                 }
-                Err(error) => self.note(Err(error)),
+                Err(error) => self.record_gap(Err(error)),
             }
         }
         Ok(())
     }
 
-    /// An entry that the job has removed or replaced meanwhile is no gap.
-    fn note(&mut self, result: io::Result<()>) {
+    /// Sets `has_gaps` after an error, unless the job has merely removed or replaced the entry
+    /// meanwhile.
+    fn record_gap(&mut self, result: io::Result<()>) {
         let is_gone = |error: &io::Error| {
             matches!(
                 error.raw_os_error(),

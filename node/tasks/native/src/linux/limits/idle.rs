@@ -1,5 +1,5 @@
-//! The idle timeout of an interactive job. A job is in use while it computes, or its submitter
-//! sends or gets bytes.
+//! The idle timeout of an interactive job. A job is in use while it computes, or while its
+//! submitter sends or receives bytes.
 
 use std::time::Duration;
 
@@ -41,7 +41,7 @@ impl IdleTimer {
         self.is_warned = false;
     }
 
-    /// Takes the job's total CPU time. Returns each warning once.
+    /// Updates the timer with the job's total CPU time. Returns each warning only once.
     pub(crate) fn poll(&mut self, now: Duration, cpu_us: u64) -> Option<Alarm> {
         let notice = NOTICE_MAX.min(self.timeout / 4);
         let window = notice / 2;

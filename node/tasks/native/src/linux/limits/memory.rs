@@ -66,15 +66,15 @@ impl Mapped {
         })
     }
 
-    /// Adds the files that live in memory. They may be what the shared mappings show, so only the
-    /// larger sum counts.
+    /// Returns the total, including `file_bytes` of in-memory files. The shared mappings may map
+    /// those same files, so only the larger of the two counts.
     pub(crate) fn total_bytes(self, file_bytes: u64) -> u64 {
         self.anonymous_bytes + self.shared_bytes.max(file_bytes)
     }
 }
 
-/// Returns the largest of the `processes` without which the rest fits into `limit_bytes`, or `None`
-/// if there are no such. The process `spared` is never among them.
+/// Selects the largest `processes` to kill so that the rest fits into `limit_bytes`. Returns `None`
+/// if that is impossible. The process `spared` is never selected.
 pub(crate) fn victims(
     mut processes: Vec<(i32, Mapped)>,
     spared: Option<i32>,
@@ -113,7 +113,8 @@ impl Memfds {
             MemfdFlags::from_bits_retain(flags) | MemfdFlags::CLOEXEC,
         )?;
 
-        // The kernel does not count the original among the users of the file.
+        // Reopen the file for the job, because the kernel does not count the original descriptor
+        // among its users.
         let open = |mode| {
             rustix::fs::open(
                 sys::path_of(&original),

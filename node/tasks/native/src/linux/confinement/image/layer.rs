@@ -49,12 +49,12 @@ enum Section {
     Headers {
         left_bytes: u64,
     },
-    /// Its size has been counted before.
+    /// The content of a file. Its size has already been counted against the quota.
     Content,
 }
 
-/// The decompressed layer. It ends a decompression bomb in the headers, which no file's size
-/// reveals.
+/// The decompressed layer. It limits the size of the headers, because a decompression bomb there
+/// would not show in any file's size.
 struct Stream<'a> {
     inner: Box<dyn Read>,
     section: &'a Cell<Section>,
@@ -101,8 +101,8 @@ struct Layer<'a> {
     launch: &'a Launch,
     section: &'a Cell<Section>,
     left_bytes: u64,
-    /// The hashes of the paths that this layer has written, and of their parents. Its whiteouts
-    /// spare them.
+    /// The hashes of the paths that this layer has written, and of their parents. The layer's own
+    /// whiteouts do not delete these.
     written: BTreeSet<Hash>,
 }
 
@@ -167,21 +167,21 @@ impl Layer<'_> {
             Section::Headers { left_bytes } => HEADER_BYTES_MAX - left_bytes,
             Section::Content => 0,
         };
-        self.count(entry.size().saturating_add(header_bytes).max(ENTRY_BYTES))?;
+        self.charge(entry.size().saturating_add(header_bytes).max(ENTRY_BYTES))?;
 
         if entry.header().entry_type().is_pax_global_extensions() {
             return Ok(());
         }
         // The root directory keeps its own mode.
-        let Some(path) = place(&entry.path()?)? else {
+        let Some(path) = resolve_name(&entry.path()?)? else {
             return Ok(());
         };
         let Some((parent, name)) = path.parent().zip(path.file_name()) else {
             return Ok(());
         };
 
-        // Caches such as that of fontconfig depend on the times of directories, so only an entry of
-        // its own changes one.
+        // Caches such as that of fontconfig depend on the times of directories. So restore the
+        // parent's time afterwards: only a directory's own entry may change it.
         let parent_time = metadata(parent)?.map(|dir| Timespec {
             tv_sec: dir.mtime(),
             tv_nsec: dir.mtime_nsec(),
@@ -208,8 +208,8 @@ impl Layer<'_> {
         Ok(())
     }
 
-    /// Fails unless the quota and the disk have room for `bytes` more.
-    fn count(&mut self, bytes: u64) -> Result<(), EntryError> {
+    /// Deducts `bytes` from the quota. Fails unless both the quota and the disk have room.
+    fn charge(&mut self, bytes: u64) -> Result<(), EntryError> {
         self.left_bytes = self
             .left_bytes
             .checked_sub(bytes)
@@ -226,7 +226,7 @@ impl Layer<'_> {
             .take_while(|dir| dir.symlink_metadata().is_err())
             .collect();
         for dir in missing.into_iter().rev() {
-            self.count(ENTRY_BYTES)?;
+            self.charge(ENTRY_BYTES)?;
             fs::create_dir(dir)?;
         }
         Ok(())
@@ -255,7 +255,7 @@ impl Layer<'_> {
             }
             EntryType::Symlink => symlink(link_target(entry)?, path)?,
             EntryType::Link => {
-                let target = place(&link_target(entry)?)?
+                let target = resolve_name(&link_target(entry)?)?
                     .ok_or_else(|| malformed("it links to the root directory"))?;
                 // The file keeps its mode and its time.
                 return fs::hard_link(target, path);
@@ -282,7 +282,7 @@ impl Layer<'_> {
     }
 
     fn write_file(&self, path: &Path, entry: &mut Entry<'_, impl Read>) -> io::Result<()> {
-        // The tar reader would take the map of such a file for its content.
+        // The tar reader would mistake the sparse map of such a file for its content.
         let mut records = entry.pax_extensions()?.into_iter().flatten().flatten();
         if records.any(|record| record.key_bytes().starts_with(b"GNU.sparse.")) {
             return Err(malformed(
@@ -296,8 +296,8 @@ impl Layer<'_> {
         Ok(())
     }
 
-    /// Removes what the earlier layers have at and below these paths. A whiteout may follow the
-    /// entries that it spares.
+    /// Removes what the earlier layers have at and below these paths. Entries of this layer stay,
+    /// because a whiteout may come after them in the archive.
     fn remove_earlier(&self, mut pending: Vec<PathBuf>) -> io::Result<()> {
         while let Some(path) = pending.pop() {
             match metadata(&path)? {
@@ -310,9 +310,9 @@ impl Layer<'_> {
     }
 }
 
-/// Returns where a name of the layer belongs: all links but the last are followed. `None` means the
-/// root directory.
-fn place(name: &Path) -> io::Result<Option<PathBuf>> {
+/// Returns the path in the image for a name in the layer. It follows all links except the last
+/// component. `None` means the root directory.
+fn resolve_name(name: &Path) -> io::Result<Option<PathBuf>> {
     if name.components().any(|part| part == Component::ParentDir) {
         return Err(malformed("its name or its target contains `..`"));
     }
@@ -374,7 +374,8 @@ fn malformed(reason: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, reason)
 }
 
-/// Tells a fault of this host, after which another one may succeed, from a fault of the layer.
+/// Classifies an error. After a fault of this host, another host may succeed. A fault of the layer
+/// makes the job invalid.
 fn explain(what: &str, error: &io::Error) -> UnpackError {
     let is_hosts_fault = matches!(
         error.raw_os_error(),

@@ -21,8 +21,8 @@ pub(super) enum AboveRoot {
 /// Returns the absolute path without links that `path` means in the image. Its last names need not
 /// exist.
 ///
-/// `locate` tells where this process finds an absolute path of the image. It gets no path with a
-/// link before its end.
+/// `locate` maps an absolute path of the image to the path at which this process finds it. In its
+/// argument, only the last component can be a link.
 pub(super) fn resolve(
     path: &Path,
     above_root: AboveRoot,
@@ -61,7 +61,7 @@ pub(super) fn resolve(
     Ok(real)
 }
 
-/// Returns the place of the absolute `path` in a tree whose root is `dir`.
+/// Returns the location of the absolute `path` in a tree whose root is `dir`.
 pub(super) fn below(dir: &Path, path: &Path) -> PathBuf {
     dir.join(path.strip_prefix("/").unwrap_or(path))
 }

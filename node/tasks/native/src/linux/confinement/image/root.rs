@@ -22,7 +22,7 @@ use crate::view;
 /// Where the ordinary sandbox has the image, and an empty directory for the new root.
 pub(in crate::linux) const SOURCE_DIR: &str = "/.image";
 pub(in crate::linux) const NEW_ROOT_DIR: &str = "/.root";
-/// These replace whatever the image has at their place.
+/// These directories replace whatever the image has at the same path.
 const OWN_DIRS: [&str; 6] = ["/dev", "/proc", "/sys", DATA_DIR, TEMP_DIR, WORK_DIR];
 /// These describe the job's user and network, which the image cannot know.
 const HOST_FILES: [&str; 4] = [
@@ -36,7 +36,7 @@ const HOST_FILES: [&str; 4] = [
 const REBUILT_ENTRIES_MAX: usize = 2_048;
 const ROOT_FLAGS: libc::c_ulong = libc::MS_NOSUID | libc::MS_NODEV;
 
-/// The paths of the ordinary sandbox that a job keeps, by their places in the image.
+/// The paths of the ordinary sandbox that a job keeps, keyed by their paths in the image.
 struct Grafts(BTreeMap<PathBuf, PathBuf>);
 
 /// Runs in init, while it has its capabilities. Replaces the ordinary sandbox with the image.
@@ -64,8 +64,9 @@ pub(in crate::linux) fn change_root(
     changed.map_err(|error| io::Error::other(format!("cannot mount the image: {error}")))
 }
 
-/// Returns the entry of the image at `root` that keeps a working directory from the absolute path
-/// `wanted`: what that would hide, or a link, a file or a huge directory on the way.
+/// Returns the entry of the image at `root` that prevents mounting a working directory at the
+/// absolute path `wanted`. That is a non-empty directory that the mount would hide, or a link, a
+/// file or a huge directory on the way.
 pub(in crate::linux) fn obstacle(root: &Path, wanted: &Path) -> Option<PathBuf> {
     let mut path = PathBuf::new();
     for name in wanted {
@@ -118,12 +119,12 @@ impl Grafts {
         });
         let drivers = drivers
             .iter()
-            .map(|(place, source)| (Path::new(place), PathBuf::from(source)));
+            .map(|(destination, source)| (Path::new(destination), PathBuf::from(source)));
         let writable = TEMP_DIRS.map(Path::new).into_iter().chain([work_dir]);
         let writable = writable.map(|dir| (dir, dir.to_owned()));
 
-        for (place, source) in files.chain(links).chain(drivers).chain(writable) {
-            let Some((parent, name)) = place.parent().zip(place.file_name()) else {
+        for (destination, source) in files.chain(links).chain(drivers).chain(writable) {
+            let Some((parent, name)) = destination.parent().zip(destination.file_name()) else {
                 continue;
             };
             // The job follows the image's links on the way, such as `/home` to `/var/home`.
@@ -146,7 +147,7 @@ impl Grafts {
         let below_dir = self
             .0
             .keys()
-            .filter_map(|place| place.strip_prefix(dir).ok()?.iter().next());
+            .filter_map(|destination| destination.strip_prefix(dir).ok()?.iter().next());
         let grafted: BTreeSet<OsString> = below_dir.map(ToOwned::to_owned).collect();
         if is_in_image {
             copy_entries(dir, &grafted)?;
@@ -232,7 +233,7 @@ impl View<'_> {
     /// Returns the first of a command's possible paths that exists. Like a shell, it prefers an
     /// executable one.
     pub(in crate::linux) fn find(&self, candidates: Vec<PathBuf>) -> Option<PathBuf> {
-        let mut found = None;
+        let mut first_existing = None;
         for candidate in candidates {
             let Some(file) = self.file_of(&self.workspace.seen_as.join(&candidate)) else {
                 continue;
@@ -241,10 +242,10 @@ impl View<'_> {
                 return Some(candidate);
             }
             if file.exists() {
-                found.get_or_insert(candidate);
+                first_existing.get_or_insert(candidate);
             }
         }
-        found
+        first_existing
     }
 
     fn file_of(&self, path: &Path) -> Option<PathBuf> {
