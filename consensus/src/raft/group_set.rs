@@ -92,8 +92,12 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         let group = config.id;
 
         // Reserve the slot first, so that a concurrent start of the same group fails.
-        if let Some(taken) = self.write(|groups| groups.insert(group, Slot::Starting)) {
-            self.write(|groups| groups.insert(group, taken));
+        let is_taken = self.write(|groups| {
+            let is_taken = groups.contains_key(&group);
+            groups.entry(group).or_insert(Slot::Starting);
+            is_taken
+        });
+        if is_taken {
             return Err(GroupError::Running { group });
         }
 
