@@ -68,8 +68,8 @@ pub struct Transaction {
     pub valid_until: TimeMs,
     /// The maximum fee, including any state fee.
     pub fee_limit: Uftns,
-    /// An account that pays the fee and also signs. Allowed only for [`Operation::RegisterHost`]
-    /// and [`Operation::ChangeAddresses`].
+    /// An account that pays the fee and also signs. Allowed only for [`Operation::RegisterHost`],
+    /// [`Operation::ChangeAddresses`] and [`Operation::UpdateAgents`].
     pub sponsor: Option<AccountId>,
     /// The operation to execute.
     pub op: Operation,
