@@ -250,7 +250,7 @@ impl Node {
             trends: TrendStore::open(data.path().join("trends.json")),
         });
         disk::watch(&base, disk, &metrics, &stop);
-        starting.is_over();
+        starting.stop();
         start_api(listener, state.clone(), &stop);
         progress(&format!("API and dashboard at http://{}", access.address));
 

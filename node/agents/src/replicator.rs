@@ -341,13 +341,13 @@ impl Replicator {
     /// waiting for a node that is down.
     fn holders(&self, agent: AgentId) -> Vec<NodeId> {
         let mut holders = holders(&self.mesh.roster(), agent);
-        holders.sort_by_key(|node| !self.mesh.post().reaches(*node));
+        holders.sort_by_key(|node| !self.mesh.transport().reaches(*node));
         holders
     }
 
     async fn ask<R: Request<ReplicaRequest>>(&self, node: NodeId, request: R) -> Option<R::Answer> {
         let peer = self.mesh.roster().peer_of(node)?;
-        call(self.mesh.post().control(), peer, request)
+        call(self.mesh.transport().control(), peer, request)
             .await
             .inspect_err(|error| tracing::debug!(%error, "a request to a replica holder failed"))
             .ok()

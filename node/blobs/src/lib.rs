@@ -5,7 +5,7 @@
 //!
 //! | module | responsibility |
 //! |---|---|
-//! | `store` | plain files under a quota, with [`Lease`]s, LRU eviction and damage detection |
+//! | `store` | plain files under a quota, with [`BlobLease`]s, LRU eviction and damage detection |
 //! | `ticket` | the signed capability that lets one node read another node's blobs |
 //! | `transfer` | verified, resumable downloads from several holders |
 //! | `replication` | pins, replicas on other nodes, and the records that locate public blobs |
@@ -47,7 +47,8 @@ pub use handle::{BlobInfo, BlobParts, Blobs, STALL_TIMEOUT, Sale};
 pub use replication::{PinSettings, shared_stored_pins, unshare_stored_pin};
 pub use server::{DeliveryNode, MustRefuse};
 pub use store::{
-    DistinctLeases, ForeignUsage, Lease, LeasedTree, Protection, Retention, TempFile, quota_bytes,
+    BlobLease, DistinctLeases, ForeignUsage, LeasedTree, Protection, Retention, TempFile,
+    quota_bytes,
 };
 pub use ticket::Ticket;
 

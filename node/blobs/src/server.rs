@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 use crate::blocking::on_pool;
 use crate::replication::{HostedReplicas, Pins, Providers};
-use crate::store::{BLOCK_BYTES, Lease, Store};
+use crate::store::{BLOCK_BYTES, BlobLease, Store};
 use crate::ticket::{ANY_NODE, Ticket, Tickets, file_only};
 use crate::transfer::HOLDERS_MAX;
 use crate::wire::{
@@ -200,7 +200,7 @@ impl Server {
 
     /// Leases the claimed blob if the ticket lets `sender` read it. Checks the ticket first, so
     /// that the response time does not reveal whether the blob exists.
-    fn authorise(&self, sender: NodeId, Claim { ticket, tree, blob }: &Claim) -> Option<Lease> {
+    fn authorise(&self, sender: NodeId, Claim { ticket, tree, blob }: &Claim) -> Option<BlobLease> {
         let reason = if !ticket.names(sender, &tree.unwrap_or(*blob).hash) {
             "the ticket is for another node or blob"
         } else if tree.is_some_and(|tree| !ticket.covers_files_of(&tree.hash)) {

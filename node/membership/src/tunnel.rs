@@ -61,14 +61,14 @@ pub struct Tunnels {
     pub shutdown: CancellationToken,
 }
 
-/// An open tunnel. Use the stream only within [`Lease::guard`].
+/// An open tunnel. Use the stream only within [`TunnelLease::guard`].
 pub struct Tunnel<S = Stream> {
     pub stream: S,
-    pub lease: Lease,
+    pub lease: TunnelLease,
 }
 
 /// Holds a tunnel's permit from the budget, and checks that the tunnel may stay open.
-pub struct Lease {
+pub struct TunnelLease {
     tunnels: Tunnels,
     member: NodeId,
     /// `None` for a loopback tunnel, which has no budget.
@@ -121,7 +121,7 @@ impl Tunnels {
         let ends: [DuplexStream; 2] = duplex(BUFFER_BYTES).into();
         ends.map(|stream| Tunnel {
             stream,
-            lease: Lease {
+            lease: TunnelLease {
                 tunnels: self.clone(),
                 member: me,
                 _permit: None,
@@ -153,7 +153,7 @@ impl Tunnels {
         Err(Failure::busy("it accepts no more tunnels now"))
     }
 
-    fn lease<R: Route>(&self, member: NodeId) -> Result<(PeerId, Lease), Failure> {
+    fn lease<R: Route>(&self, member: NodeId) -> Result<(PeerId, TunnelLease), Failure> {
         let peer = self
             .peer_of(member)
             .ok_or_else(|| Failure::declined("it is not a member, or was removed"))?;
@@ -166,7 +166,7 @@ impl Tunnels {
         })?;
         Ok((
             peer,
-            Lease {
+            TunnelLease {
                 tunnels: self.clone(),
                 member,
                 _permit: Some(permit),
@@ -252,7 +252,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Tunnel<S> {
     /// Copies bytes between the tunnel and `local` until both have closed.
     ///
     /// # Errors
-    /// As for [`Lease::guard`].
+    /// As for [`TunnelLease::guard`].
     pub async fn splice(
         mut self,
         mut local: impl AsyncRead + AsyncWrite + Unpin,
@@ -264,7 +264,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Tunnel<S> {
     }
 }
 
-impl Lease {
+impl TunnelLease {
     /// Runs `work` while the other end is a member and the route's own condition `is_allowed`
     /// holds.
     ///

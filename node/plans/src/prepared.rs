@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::catalog::Catalog;
@@ -49,7 +49,7 @@ pub(crate) struct Prepared {
     pub(crate) definition: Arc<Definition>,
     pub(crate) program: Arc<Program>,
     /// Keeps the inputs in the blob store.
-    pub(crate) leases: Vec<Lease>,
+    pub(crate) leases: Vec<BlobLease>,
 }
 
 impl Definition {

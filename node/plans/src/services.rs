@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mesh30k_agents::Attached;
 use mesh30k_arrival::ArrivalHandle;
-use mesh30k_blobs::{Blobs, Lease, TempFile};
+use mesh30k_blobs::{BlobLease, Blobs, TempFile};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_home::store::Store;
@@ -43,7 +43,7 @@ pub struct Services {
 
 impl Services {
     /// Leases one of this node's own blobs. Blocks.
-    pub(crate) fn lease(&self, blob: BlobRef) -> Result<Lease, Failure> {
+    pub(crate) fn lease(&self, blob: BlobRef) -> Result<BlobLease, Failure> {
         let missing = || {
             format!(
                 "file {} is no longer in the blob store; run the plan again",

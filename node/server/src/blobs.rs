@@ -19,7 +19,7 @@ use mesh30k_api::blobs::{
 };
 use mesh30k_api::calls::Content as JsonContent;
 use mesh30k_api::routes;
-use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
+use mesh30k_blobs::{BlobError, BlobInfo, BlobLease, Blobs, ForeignUsage, PinSettings};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::UploadError;
 use mesh30k_types::blob::BlobRef;
@@ -379,7 +379,7 @@ impl OperationInput for Upload {
 pub(super) struct Content(Response);
 
 impl Content {
-    pub(super) fn new(blobs: &Blobs, lease: Lease) -> Self {
+    pub(super) fn new(blobs: &Blobs, lease: BlobLease) -> Self {
         let length = lease.blob().size.to_string();
         let headers = [
             (header::CONTENT_TYPE, OCTET_STREAM.to_owned()),

@@ -33,7 +33,7 @@ struct Inner {
 }
 
 impl Starting {
-    /// Serves on a clone of `listener` until [`Self::is_over`] is called.
+    /// Serves on a clone of `listener` until [`Self::stop`] is called.
     pub fn serve(listener: &TcpListener, hosts: AllowedHosts, step: &str) -> io::Result<Self> {
         let listener = tokio::net::TcpListener::from_std(listener.try_clone()?)?;
         let over = CancellationToken::new();
@@ -63,7 +63,7 @@ impl Starting {
     }
 
     /// Stops the placeholder server, so that the real API can take over.
-    pub fn is_over(&self) {
+    pub fn stop(&self) {
         self.0.over.cancel();
     }
 
@@ -149,7 +149,7 @@ mod tests {
         }
         starting.step("reading the ledger");
         assert!(ask(address, "/v1/status").1.contains("reading the ledger"));
-        starting.is_over();
+        starting.stop();
         let routes = Router::new().route("/v1/status", get(async || "here"));
         let app = guarded(routes, AllowedHosts::default());
         let next = tokio::net::TcpListener::from_std(listener).unwrap();

@@ -453,7 +453,7 @@ fn start_arrival(
         }),
         environment,
         harness,
-        metrics: mesh.post().metrics().clone(),
+        metrics: mesh.transport().metrics().clone(),
     })?)
 }
 

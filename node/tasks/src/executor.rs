@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use mesh30k_agents_core::{CallChain, Usage};
-use mesh30k_blobs::{BlobError, Blobs, Lease, LeasedTree, Ticket};
+use mesh30k_blobs::{BlobError, BlobLease, Blobs, LeasedTree, Ticket};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
@@ -130,7 +130,7 @@ pub(crate) struct RunOptions {
 pub(crate) struct Inputs {
     /// The node that requested the work.
     requester: NodeId,
-    files: Vec<Lease>,
+    files: Vec<BlobLease>,
     /// The leased directories, which the parts of a task share.
     trees: Vec<Arc<LeasedTree>>,
     /// The permit for the memory of the listings that the run will read. Only fetched inputs have
@@ -191,7 +191,7 @@ impl Finished {
     }
 }
 
-impl Finished<Lease> {
+impl Finished<BlobLease> {
     async fn with_archive(self) -> Result<Finished, Failure> {
         let Self {
             output,
@@ -242,7 +242,7 @@ impl Inputs {
 
     /// Returns the work's own files, such as its stdin, and then each mount's listing and files. A
     /// blob may repeat.
-    pub(crate) fn leases(&self) -> impl Iterator<Item = &Lease> {
+    pub(crate) fn leases(&self) -> impl Iterator<Item = &BlobLease> {
         self.files
             .iter()
             .chain(self.trees.iter().flat_map(|tree| tree.leases()))
@@ -254,7 +254,7 @@ impl Inputs {
         &self,
         stdin: BlobRef,
         shared_trees: usize,
-    ) -> impl Iterator<Item = &Lease> {
+    ) -> impl Iterator<Item = &BlobLease> {
         let stdin = self.files.iter().find(move |lease| lease.blob() == stdin);
         stdin.into_iter().chain(
             self.trees
@@ -272,7 +272,7 @@ impl Inputs {
         Ok(self.lease(hash)?.path().to_owned())
     }
 
-    fn lease(&self, hash: &Hash) -> Result<&Lease, BlobError> {
+    fn lease(&self, hash: &Hash) -> Result<&BlobLease, BlobError> {
         let file = self.files.iter().find(|lease| lease.blob().hash == *hash);
         file.or_else(|| self.trees.iter().find_map(|tree| tree.find(hash)))
             .ok_or(BlobError::Missing(*hash))
@@ -292,7 +292,7 @@ impl Inputs {
     }
 }
 
-fn paths_of<'a>(leases: impl Iterator<Item = &'a Lease>) -> BTreeMap<Hash, PathBuf> {
+fn paths_of<'a>(leases: impl Iterator<Item = &'a BlobLease>) -> BTreeMap<Hash, PathBuf> {
     leases
         .map(|lease| (lease.blob().hash, lease.path().to_owned()))
         .collect()
@@ -609,7 +609,7 @@ impl Executor {
         inputs: &Inputs,
         fuel_max: u64,
         origin: Origin,
-    ) -> Result<Option<Finished<Lease>>, Failure> {
+    ) -> Result<Option<Finished<BlobLease>>, Failure> {
         let _permit = inputs
             .count_listings(&self.listings.checks, &job.mounts)
             .await;
@@ -703,7 +703,7 @@ impl Executor {
         meter: FuelMeter,
         origin: Origin,
         gate: StartGate,
-    ) -> Result<Finished<Lease>, Failure> {
+    ) -> Result<Finished<BlobLease>, Failure> {
         let services = &self.services;
         let output = self.services.blobs.temp_file();
         let run = Run {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use mesh30k_api::resources::ResourceOffer;
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt, TaskReport};
 use mesh30k_ledger::query;
@@ -108,7 +108,7 @@ impl Verifier {
         job: Job,
         ticket: &Ticket,
         fuel_max: u64,
-    ) -> Result<Option<Finished<Lease>>, Failure> {
+    ) -> Result<Option<Finished<BlobLease>>, Failure> {
         check_owner(ticket, sender)?;
         // Only a private mesh lets the owner refuse a check. On a public network it is a duty,
         // because a proof needs a quorum of the validators.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesh30k_agents_core::contexts::{PIN_PREFIX, check_size};
 use mesh30k_arrival_core::event::{Event, SignedEvent};
-use mesh30k_blobs::{BlobError, Blobs, Lease, Ticket};
+use mesh30k_blobs::{BlobError, BlobLease, Blobs, Ticket};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Capabilities, Hash, NodeId};
@@ -111,7 +111,7 @@ impl Peers {
     pub(super) async fn fetch(
         &self,
         signed: &SignedEvent,
-    ) -> Result<(Tree, Vec<Lease>), ContextError> {
+    ) -> Result<(Tree, Vec<BlobLease>), ContextError> {
         let context = signed
             .event
             .context

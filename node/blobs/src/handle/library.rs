@@ -13,7 +13,7 @@ use super::Blobs;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
 use crate::replication::{ASKED_MAX, Pin, PinSettings};
-use crate::store::{ForeignUsage, Lease, Store, quota_bytes};
+use crate::store::{BlobLease, ForeignUsage, Store, quota_bytes};
 use crate::ticket::ANY_NODE;
 use crate::wire::{Find, Found};
 
@@ -121,7 +121,7 @@ impl Blobs {
     ///
     /// # Errors
     /// Also fails if the blob is incomplete or damaged.
-    pub fn open(&self, prefix: &str) -> Result<Lease, BlobError> {
+    pub fn open(&self, prefix: &str) -> Result<BlobLease, BlobError> {
         let (owner, blob) = self.resolve(prefix)?;
         self.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))
     }
@@ -214,7 +214,7 @@ impl Blobs {
     pub(super) async fn adopt_all(
         &self,
         hash: Hash,
-        leases: Vec<Lease>,
+        leases: Vec<BlobLease>,
     ) -> Result<BlobInfo, BlobError> {
         let blobs = self.clone();
         on_pool(move || {
@@ -440,7 +440,7 @@ impl Blobs {
         &self,
         owner: NodeId,
         blob: BlobRef,
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         if let Some(pin) = self.repair.pins.get(&blob.hash) {
             return self.repair.restore(&pin).await;
         }
@@ -455,7 +455,7 @@ impl Blobs {
         hash: Hash,
         search: Search,
         error: BlobError,
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         if let Some(node) = search.from {
             return self.obtain_from(vec![node], hash, search, error).await;
         }
@@ -475,7 +475,7 @@ impl Blobs {
         hash: Hash,
         search: Search,
         mut error: BlobError,
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         let mut answers = stream::iter(nodes)
             .map(|node| self.transfer.ask(node, Find { hash }))
             .buffer_unordered(ASKED_MAX);

@@ -26,7 +26,7 @@ use crate::blocking::{in_place, on_pool};
 use crate::error::BlobError;
 use crate::replication::{HostedReplicas, Pins, Repair};
 use crate::server::{DeliveryNode, MustRefuse, Server};
-use crate::store::{Capacity, Lease, LeasedTree, Store, TempFile, distinct_files};
+use crate::store::{BlobLease, Capacity, LeasedTree, Store, TempFile, distinct_files};
 use crate::ticket::{Ticket, Tickets, file_only};
 use crate::transfer::Transfer;
 
@@ -176,13 +176,13 @@ impl Blobs {
     ///
     /// The first lease after a start, or after the file has changed, hashes the file. That blocks
     /// the caller but no other async task. A damaged blob is dropped.
-    pub fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+    pub fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
         self.store.get(owner, blob)
     }
 
     /// Like [`Self::get`], but returns `None` if the blob would have to be hashed first. Does not
     /// block.
-    pub fn get_if_verified(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+    pub fn get_if_verified(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
         self.store.get_if_verified(owner, blob)
     }
 
@@ -190,7 +190,7 @@ impl Blobs {
     ///
     /// # Errors
     /// Fails if the quota or the disk is full.
-    pub fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<Lease, BlobError> {
+    pub fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<BlobLease, BlobError> {
         self.store.put(owner, bytes)
     }
 
@@ -198,7 +198,7 @@ impl Blobs {
     ///
     /// # Errors
     /// Fails if the file cannot be read, or the quota or the disk is full.
-    pub fn import(&self, owner: NodeId, file: &Path) -> Result<Lease, BlobError> {
+    pub fn import(&self, owner: NodeId, file: &Path) -> Result<BlobLease, BlobError> {
         self.store.import(owner, file)
     }
 
@@ -209,7 +209,7 @@ impl Blobs {
     ///
     /// # Errors
     /// Fails if the file cannot be read, or the disk is full.
-    pub fn import_result(&self, owner: NodeId, path: &Path) -> Result<Lease, BlobError> {
+    pub fn import_result(&self, owner: NodeId, path: &Path) -> Result<BlobLease, BlobError> {
         self.store.import_result(owner, path)
     }
 
@@ -219,7 +219,7 @@ impl Blobs {
     /// It checks only the size. Other nodes receive only verified blocks, but a local reader must
     /// use [`Self::get`].
     #[must_use]
-    pub fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+    pub fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
         self.store.keep_result(owner, blob)
     }
 
@@ -230,13 +230,13 @@ impl Blobs {
 
     /// Makes a blob durable. Blocks. After a power loss, an unsynced blob may be missing but is
     /// never wrong.
-    pub fn sync(&self, lease: &Lease) -> Result<(), BlobError> {
+    pub fn sync(&self, lease: &BlobLease) -> Result<(), BlobError> {
         self.store.sync(std::slice::from_ref(lease))
     }
 
     /// Like [`Self::sync`], but faster than one call for each blob. A blob that is on disk already
     /// costs no sync.
-    pub fn sync_all(&self, leases: &[Lease]) -> Result<(), BlobError> {
+    pub fn sync_all(&self, leases: &[BlobLease]) -> Result<(), BlobError> {
         self.store.sync(leases)
     }
 
@@ -244,7 +244,7 @@ impl Blobs {
     ///
     /// Also returns `false` if the blob was found damaged earlier in this lease, even if it has
     /// been fetched again since.
-    pub fn verify(&self, lease: &Lease) -> bool {
+    pub fn verify(&self, lease: &BlobLease) -> bool {
         self.store.verify(lease) && !lease.saw_damage()
     }
 
@@ -277,7 +277,7 @@ impl Blobs {
     ///
     /// # Errors
     /// Fails if `root` is not a directory, or if it or one of its files is missing.
-    pub fn tree(&self, owner: NodeId, root: &BlobRef) -> Result<(Tree, Vec<Lease>), BlobError> {
+    pub fn tree(&self, owner: NodeId, root: &BlobRef) -> Result<(Tree, Vec<BlobLease>), BlobError> {
         let lease = self.get(owner, root).ok_or(BlobError::Missing(root.hash))?;
         let tree = self.store.listing(&lease)?;
         let leases = self
@@ -313,7 +313,7 @@ impl Blobs {
     ///
     /// # Errors
     /// Fails if `root` is damaged or is not a directory.
-    pub fn listing(&self, root: &Lease) -> Result<Tree, BlobError> {
+    pub fn listing(&self, root: &BlobLease) -> Result<Tree, BlobError> {
         self.store.listing(root)
     }
 
@@ -361,7 +361,7 @@ impl Blobs {
         ticket: &Ticket,
         blob: BlobRef,
         holders: &[NodeId],
-    ) -> Result<Lease, BlobError> {
+    ) -> Result<BlobLease, BlobError> {
         self.check_ticket(ticket, &blob)?;
         let holders = self.with_replicas(ticket, &blob, holders);
         self.transfer
@@ -379,7 +379,7 @@ impl Blobs {
         ticket: &Ticket,
         root: BlobRef,
         holders: &[NodeId],
-    ) -> Result<(Tree, Vec<Lease>), BlobError> {
+    ) -> Result<(Tree, Vec<BlobLease>), BlobError> {
         self.check_tree_ticket(ticket, &root)?;
         let store = Arc::clone(&self.store);
         let lease = self.fetch(ticket, root, holders).await?;

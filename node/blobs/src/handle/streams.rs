@@ -12,7 +12,7 @@ use mesh30k_types::blob::BlobRef;
 use super::Blobs;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::store::{Lease, Protection, Retention, quota_bytes};
+use crate::store::{BlobLease, Protection, Retention, quota_bytes};
 
 /// Bytes read or written at a time.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -129,7 +129,7 @@ impl Blobs {
     /// its last chunk.
     pub fn read(
         &self,
-        lease: Lease,
+        lease: BlobLease,
     ) -> impl Stream<Item = Result<Bytes, BlobError>> + Send + use<> {
         let start = Some((Arc::clone(&self.store), lease, None, blake3::Hasher::new()));
         stream::try_unfold(start, |state| {

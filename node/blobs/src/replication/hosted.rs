@@ -14,7 +14,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::store::Lease;
+use crate::store::BlobLease;
 use crate::ticket::Ticket;
 use crate::transfer::Transfer;
 use crate::wire::{ReplicaOrder, ReplicaStatus};
@@ -37,7 +37,7 @@ pub(crate) struct Replica {
 
 struct Entry {
     replica: Replica,
-    leases: Vec<Lease>,
+    leases: Vec<BlobLease>,
     /// The answer to the owner: the result of the last refresh, or `Fetching` before the first one
     /// has ended.
     status: ReplicaStatus,
@@ -48,7 +48,7 @@ struct Entry {
 }
 
 impl Entry {
-    const fn new(replica: Replica, leases: Vec<Lease>) -> Self {
+    const fn new(replica: Replica, leases: Vec<BlobLease>) -> Self {
         Self {
             replica,
             leases,
@@ -112,7 +112,7 @@ impl HostedReplicas {
     /// Returns the replicas with this hash. Different owners may have the same blob.
     pub(crate) fn with_hash(&self, hash: &Hash) -> Vec<Replica> {
         let table = self.table.lock();
-        let is_stored = |entry: &&Entry| entry.leases.first().is_some_and(Lease::is_complete);
+        let is_stored = |entry: &&Entry| entry.leases.first().is_some_and(BlobLease::is_complete);
         table
             .values()
             .filter(|entry| entry.replica.blob.hash == *hash)

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 
 use super::replica_set::ReplicaSet;
 use crate::error::BlobError;
-use crate::store::{Lease, Store};
+use crate::store::{BlobLease, Store};
 use crate::ticket::file_only;
 
 /// The file in the store's directory that lists the pins and the hosts of their replicas. A node
@@ -97,7 +97,7 @@ impl Pin {
 /// The pins, each with the leases that prevent eviction.
 pub(crate) struct Pins {
     path: PathBuf,
-    table: Mutex<BTreeMap<Hash, (Pin, Vec<Lease>)>>,
+    table: Mutex<BTreeMap<Hash, (Pin, Vec<BlobLease>)>>,
     /// Serialises writes to the file. It is separate from `table` so that readers never wait for
     /// the disk.
     saving: Mutex<()>,
@@ -139,7 +139,7 @@ impl Pins {
     }
 
     /// Adds a pin, or replaces one but keeps its replicas. Blocks.
-    pub(crate) fn insert(&self, mut pin: Pin, leases: Vec<Lease>) -> Result<(), BlobError> {
+    pub(crate) fn insert(&self, mut pin: Pin, leases: Vec<BlobLease>) -> Result<(), BlobError> {
         pin.settings.check()?;
 
         let mut table = self.table.lock();
@@ -182,7 +182,7 @@ impl Pins {
     pub(super) fn update(
         &self,
         hash: &Hash,
-        change: impl FnOnce(&mut Pin, &mut Vec<Lease>),
+        change: impl FnOnce(&mut Pin, &mut Vec<BlobLease>),
     ) -> bool {
         self.table
             .lock()

@@ -17,7 +17,7 @@ use super::providers::Providers;
 use super::replica_set::{Check, ReplicaSet};
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::store::{BLOCK_BYTES, Lease, Verified};
+use crate::store::{BLOCK_BYTES, BlobLease, Verified};
 use crate::ticket::{ANY_NODE, Tickets};
 use crate::transfer::Transfer;
 use crate::wire::{Claim, Data, Read, Release, ReplicaOrder, ReplicaStatus};
@@ -92,7 +92,7 @@ impl Repair {
     }
 
     /// Verifies this node's copy of a pinned blob, and fetches what is missing from the replicas.
-    pub(crate) async fn restore(&self, pin: &Pin) -> Result<Vec<Lease>, BlobError> {
+    pub(crate) async fn restore(&self, pin: &Pin) -> Result<Vec<BlobLease>, BlobError> {
         let ticket = self.tickets.sign(
             self.transfer.store.me,
             &[pin.ticket_entry()],
@@ -147,7 +147,7 @@ impl Repair {
         // Hold no leases while waiting for other nodes, so that the user can remove the blob.
         let blobs: Option<Vec<BlobRef>> = restored
             .ok()
-            .map(|leases| leases.iter().map(Lease::blob).collect());
+            .map(|leases| leases.iter().map(BlobLease::blob).collect());
 
         let mut replicas = pin.replicas.clone();
         let sample = blobs

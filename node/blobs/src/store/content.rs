@@ -13,14 +13,14 @@ use mesh30k_types::blob::BlobRef;
 
 use super::Store;
 use super::bao::{self, BLOCK_BYTES, BaoFile, Verified};
-use super::lease::{Lease, OUTBOARD, PARTIAL, Stamp, stamp};
+use super::lease::{BlobLease, OUTBOARD, PARTIAL, Stamp, stamp};
 use super::partial::Partial;
 use crate::blocking::in_place;
 use crate::error::BlobError;
 use crate::group_commit::sync_group;
 
 impl Store {
-    pub(crate) fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<Lease, BlobError> {
+    pub(crate) fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<BlobLease, BlobError> {
         let blob = BlobRef::of(bytes);
         if let Some(lease) = self.get(owner, &blob) {
             return Ok(lease);
@@ -35,20 +35,20 @@ impl Store {
     }
 
     /// Hashes a file and moves it into the store.
-    pub(crate) fn import(&self, owner: NodeId, path: &Path) -> Result<Lease, BlobError> {
+    pub(crate) fn import(&self, owner: NodeId, path: &Path) -> Result<BlobLease, BlobError> {
         self.import_with(path, |blob| self.reserve(owner, blob))
     }
 
     /// Like [`Self::import`], but the lease exempts the blob from the quota.
-    pub(crate) fn import_result(&self, owner: NodeId, path: &Path) -> Result<Lease, BlobError> {
+    pub(crate) fn import_result(&self, owner: NodeId, path: &Path) -> Result<BlobLease, BlobError> {
         self.import_with(path, |blob| self.reserve_result(owner, blob))
     }
 
     fn import_with(
         &self,
         path: &Path,
-        reserve: impl FnOnce(BlobRef) -> Result<Lease, BlobError>,
-    ) -> Result<Lease, BlobError> {
+        reserve: impl FnOnce(BlobRef) -> Result<BlobLease, BlobError>,
+    ) -> Result<BlobLease, BlobError> {
         let file = File::open(path)?;
         let outboard = self.temp_file();
         let blob = bao::hash(&file, file.metadata()?.len(), outboard.path())?;
@@ -56,13 +56,17 @@ impl Store {
     }
 
     /// Completes the download of a blob of one block.
-    pub(crate) fn finish_block(&self, lease: &Lease, block: &Verified) -> Result<(), BlobError> {
+    pub(crate) fn finish_block(
+        &self,
+        lease: &BlobLease,
+        block: &Verified,
+    ) -> Result<(), BlobError> {
         self.write_in_place(lease, &block.content).map(drop)
     }
 
     /// Writes a blob of at most one block. It needs no temporary file, because nothing reads an
     /// incomplete blob, and the first use after a crash hashes it.
-    fn write_in_place(&self, lease: &Lease, bytes: &[u8]) -> Result<Lease, BlobError> {
+    fn write_in_place(&self, lease: &BlobLease, bytes: &[u8]) -> Result<BlobLease, BlobError> {
         let mut verified = lease.stored.verified.lock();
         if !self.check_locked(lease, &mut verified) {
             lease.stored.is_complete.store(false, Ordering::Release);
@@ -76,7 +80,7 @@ impl Store {
     /// Makes another owner's verified blob one of this node's own. The other owner's copy is
     /// dropped unless it is in use, because it would keep the disk space after this node's copy is
     /// removed.
-    pub(crate) fn adopt(&self, lease: Lease) -> Result<Lease, BlobError> {
+    pub(crate) fn adopt(&self, lease: BlobLease) -> Result<BlobLease, BlobError> {
         let content = self.temp_file();
         let outboard = self.temp_file();
 
@@ -100,7 +104,7 @@ impl Store {
     }
 
     /// Starts or resumes the download of an incomplete blob.
-    pub(crate) fn begin(lease: &Lease) -> Result<Arc<Partial>, BlobError> {
+    pub(crate) fn begin(lease: &BlobLease) -> Result<Arc<Partial>, BlobError> {
         let [content, outboard] =
             [PARTIAL, OUTBOARD].map(|extension| lease.path().with_extension(extension));
         let partial = Arc::new(Partial::open(lease.blob(), &content, &outboard)?);
@@ -109,7 +113,7 @@ impl Store {
     }
 
     /// Completes a download that has written every block.
-    pub(crate) fn finish(&self, lease: &Lease) -> Result<Lease, BlobError> {
+    pub(crate) fn finish(&self, lease: &BlobLease) -> Result<BlobLease, BlobError> {
         // After a restart, the size of the previously downloaded blocks was only estimated.
         self.index
             .lock()
@@ -121,10 +125,10 @@ impl Store {
     /// because it may have been synced to disk.
     fn install(
         &self,
-        lease: &Lease,
+        lease: &BlobLease,
         content: &Path,
         outboard: Option<&Path>,
-    ) -> Result<Lease, BlobError> {
+    ) -> Result<BlobLease, BlobError> {
         let mut verified = lease.stored.verified.lock();
         if !self.check_locked(lease, &mut verified) {
             if lease.blob().size > BLOCK_BYTES
@@ -156,7 +160,7 @@ impl Store {
     }
 
     /// Makes blobs durable. Skips those that have not changed since their last sync.
-    pub(crate) fn sync(&self, leases: &[Lease]) -> Result<(), BlobError> {
+    pub(crate) fn sync(&self, leases: &[BlobLease]) -> Result<(), BlobError> {
         let unsynced = unsynced(leases)?;
         sync_group(&self.dir, &Vec::from_iter(unsynced.keys()))?;
         for (lease, before) in unsynced.into_values() {
@@ -167,20 +171,20 @@ impl Store {
 
     /// Returns whether a blob is complete and intact. Hashes it only if it has changed or has not
     /// been verified yet.
-    pub(crate) fn check(&self, lease: &Lease) -> bool {
+    pub(crate) fn check(&self, lease: &BlobLease) -> bool {
         is_verified(lease)
             || (lease.is_complete()
                 && in_place(|| self.check_locked(lease, &mut lease.stored.verified.lock())))
     }
 
     /// Like [`Self::check`], but always hashes the blob.
-    pub(crate) fn verify(&self, lease: &Lease) -> bool {
+    pub(crate) fn verify(&self, lease: &BlobLease) -> bool {
         let mut verified = lease.stored.verified.lock();
         *verified = None;
         self.check_locked(lease, &mut verified)
     }
 
-    fn check_locked(&self, lease: &Lease, verified: &mut Option<Stamp>) -> bool {
+    fn check_locked(&self, lease: &BlobLease, verified: &mut Option<Stamp>) -> bool {
         if !lease.is_complete() || is_current(lease, verified) {
             return lease.is_complete();
         }
@@ -208,7 +212,7 @@ impl Store {
 
     /// Returns whole blocks of a complete blob with their proof. Drops a damaged blob and rebuilds
     /// a damaged outboard.
-    pub(crate) fn encode(&self, lease: &Lease, range: &Range<u64>) -> io::Result<Vec<u8>> {
+    pub(crate) fn encode(&self, lease: &BlobLease, range: &Range<u64>) -> io::Result<Vec<u8>> {
         let blob = lease.blob();
         let outboard = lease.path().with_extension(OUTBOARD);
         let encode = || {
@@ -244,7 +248,7 @@ impl Store {
 }
 
 /// Returns whether a blob is complete, and unchanged since its last verification. Does not block.
-pub(super) fn is_verified(lease: &Lease) -> bool {
+pub(super) fn is_verified(lease: &BlobLease) -> bool {
     // Copy the stamp and release the lock immediately, so that `try_lock` rarely fails for
     // concurrent tasks with the same input.
     let verified = lease
@@ -255,12 +259,12 @@ pub(super) fn is_verified(lease: &Lease) -> bool {
     lease.is_complete() && is_current(lease, &verified)
 }
 
-fn is_current(lease: &Lease, verified: &Option<Stamp>) -> bool {
+fn is_current(lease: &BlobLease, verified: &Option<Stamp>) -> bool {
     verified.is_some() && stamp(lease.path()).ok() == *verified
 }
 
 /// Returns the blobs that may not be on disk yet, each once and with its current stamp.
-fn unsynced(leases: &[Lease]) -> io::Result<BTreeMap<&Path, (&Lease, Stamp)>> {
+fn unsynced(leases: &[BlobLease]) -> io::Result<BTreeMap<&Path, (&BlobLease, Stamp)>> {
     let mut unsynced = BTreeMap::new();
     let distinct: BTreeMap<_, _> = leases
         .iter()
@@ -300,7 +304,7 @@ mod tests {
             )
             .unwrap();
             let put = |number: usize| store.put(NodeId(1), &number.to_le_bytes()).unwrap();
-            let leases: Vec<Lease> = (0..count).chain([0]).map(put).collect();
+            let leases: Vec<BlobLease> = (0..count).chain([0]).map(put).collect();
             assert_eq!(unsynced(&leases).unwrap().len(), count);
             store.sync(&leases).unwrap();
             assert!(unsynced(&leases).unwrap().is_empty());

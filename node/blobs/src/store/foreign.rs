@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_types::blob::BlobRef;
 
-use super::{Lease, Store};
+use super::{BlobLease, Store};
 use crate::error::BlobError;
 
 /// How much of the quota another node's blobs use.
@@ -70,7 +70,7 @@ impl Store {
             let stored: Vec<BlobRef> = self
                 .peek_all(owner, &root)
                 .iter()
-                .map(Lease::blob)
+                .map(BlobLease::blob)
                 .collect();
             for file in stored.iter().rev() {
                 self.remove(owner, file)?;
@@ -104,7 +104,7 @@ impl Store {
 }
 
 /// Returns how many bytes of a file are on the disk.
-fn present_bytes(lease: &Lease) -> u64 {
+fn present_bytes(lease: &BlobLease) -> u64 {
     if lease.is_complete() {
         return lease.blob().size;
     }

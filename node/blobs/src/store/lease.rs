@@ -88,7 +88,7 @@ impl Stored {
 
 /// A handle to a stored blob. The blob is not evicted or removed while a lease on it exists.
 #[derive(Clone, Debug)]
-pub struct Lease {
+pub struct BlobLease {
     pub(super) stored: Arc<Stored>,
     /// The value of `stored.damages` when the lease was taken.
     damages: u32,
@@ -96,7 +96,7 @@ pub struct Lease {
     exemption: Option<Arc<Exemption>>,
 }
 
-impl Lease {
+impl BlobLease {
     pub(super) fn new(stored: Arc<Stored>) -> Self {
         Self {
             damages: stored.damages.load(Ordering::Acquire),

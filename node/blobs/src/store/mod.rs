@@ -42,7 +42,7 @@ pub(crate) use self::bao::{BLOCK_BYTES, Verified};
 pub use self::foreign::ForeignUsage;
 pub use self::index::quota_bytes;
 use self::index::{Demand, Index, Key};
-pub use self::lease::Lease;
+pub use self::lease::BlobLease;
 use self::lease::{OUTBOARD, PARTIAL, Stored};
 pub(crate) use self::partial::Partial;
 pub use self::shared_trees::LeasedTree;
@@ -151,34 +151,35 @@ impl Store {
     }
 
     /// Leases an entry, which may be incomplete or unverified. Does not block.
-    pub(crate) fn peek(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
-        self.index.lock().touch(&(owner, *blob)).map(Lease::new)
+    pub(crate) fn peek(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
+        self.index.lock().touch(&(owner, *blob)).map(BlobLease::new)
     }
 
     /// Leases a blob if it is complete and verified.
-    pub(crate) fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+    pub(crate) fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
         self.lease_for_use(owner, blob)
             .filter(|lease| self.check(lease))
     }
 
     /// Like [`Self::get`], but returns `None` instead of hashing the blob. Does not block.
-    pub(crate) fn get_if_verified(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+    pub(crate) fn get_if_verified(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
         self.lease_for_use(owner, blob).filter(content::is_verified)
     }
 
     /// Like [`Self::peek`], and ends the grace period of an upload.
-    fn lease_for_use(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+    fn lease_for_use(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
         let mut index = self.index.lock();
         if clock::monotonic().0 >= self.startup_ends_ms {
             index.protect(&(owner, *blob), 0);
         }
-        index.touch(&(owner, *blob)).map(Lease::new)
+        index.touch(&(owner, *blob)).map(BlobLease::new)
     }
 
     /// Leases a complete blob as a result. Checks only its size.
-    pub(crate) fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
-        let has_size =
-            |lease: &Lease| fs::metadata(lease.path()).is_ok_and(|file| file.len() == blob.size);
+    pub(crate) fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
+        let has_size = |lease: &BlobLease| {
+            fs::metadata(lease.path()).is_ok_and(|file| file.len() == blob.size)
+        };
         let lease = self
             .peek(owner, blob)
             .filter(|lease| lease.is_complete() && has_size(lease))?;
@@ -193,16 +194,16 @@ impl Store {
 
     /// Like [`Self::reserve`], for a result. Ignores the quota, so it fails only if the disk is
     /// full.
-    fn reserve_result(&self, owner: NodeId, blob: BlobRef) -> Result<Lease, BlobError> {
+    fn reserve_result(&self, owner: NodeId, blob: BlobRef) -> Result<BlobLease, BlobError> {
         let key = (owner, blob);
         let existing = self.peek(owner, &blob);
-        if !existing.as_ref().is_some_and(Lease::is_complete) {
+        if !existing.as_ref().is_some_and(BlobLease::is_complete) {
             self.make_disk_room(0)?;
             fs::create_dir_all(self.dir.join(owner.to_string()))?;
         }
         let mut index = self.index.lock();
         let lease = existing.unwrap_or_else(|| {
-            Lease::new(index.insert(key, Stored::new(owner, blob, self.path(&key), false)))
+            BlobLease::new(index.insert(key, Stored::new(owner, blob, self.path(&key), false)))
         });
         index.count(&key, blob.size);
         self.update_usage_gauge(&index);
@@ -210,7 +211,7 @@ impl Store {
     }
 
     /// Protects a blob from eviction until the task for which it was uploaded leases it.
-    pub(crate) fn protect_upload(&self, lease: &Lease) {
+    pub(crate) fn protect_upload(&self, lease: &BlobLease) {
         self.index.lock().protect(
             &(lease.owner(), lease.blob()),
             clock::monotonic().0 + UPLOAD_GRACE_MS,
@@ -236,7 +237,7 @@ impl Store {
 
     /// Leases the entry of a blob whose content is on the disk already. Adds an incomplete one if
     /// necessary.
-    pub(crate) fn reserve(&self, owner: NodeId, blob: BlobRef) -> Result<Lease, BlobError> {
+    pub(crate) fn reserve(&self, owner: NodeId, blob: BlobRef) -> Result<BlobLease, BlobError> {
         let key = (owner, blob);
         let disk_deficit_bytes = self.disk_deficit_bytes(0)?;
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
@@ -253,7 +254,7 @@ impl Store {
         index.count(&key, blob.size);
         self.update_usage_gauge(&index);
         drop((index, trash));
-        Ok(Lease::new(stored))
+        Ok(BlobLease::new(stored))
     }
 
     /// Leases the entry of a blob to download. Fails if it cannot fit beside the owner's other
@@ -267,7 +268,7 @@ impl Store {
         owner: NodeId,
         blob: BlobRef,
         wanted_by: NodeId,
-    ) -> Result<Lease, BlobError> {
+    ) -> Result<BlobLease, BlobError> {
         let key = (owner, blob);
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
 
@@ -290,7 +291,7 @@ impl Store {
 
         let stored = existing
             .unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
-        Ok(Lease::new(stored))
+        Ok(BlobLease::new(stored))
     }
 
     /// Checks that the missing parts of `blobs` would fit on the disk, counting space that eviction
@@ -321,7 +322,7 @@ impl Store {
     /// Makes room for `size` verified bytes of a download, before they are written.
     pub(crate) fn reserve_received(
         &self,
-        lease: &Lease,
+        lease: &BlobLease,
         size: u64,
         wanted_by: NodeId,
     ) -> Result<(), BlobError> {

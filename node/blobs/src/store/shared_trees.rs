@@ -7,7 +7,7 @@ use hashlink::LruCache;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_types::blob::BlobRef;
 
-use super::lease::Lease;
+use super::lease::BlobLease;
 
 /// A directory is shared for this long after its files were checked. The next user checks them
 /// again.
@@ -21,32 +21,32 @@ const FILES_MAX: usize = 500_000;
 /// files.
 #[derive(Debug)]
 pub struct LeasedTree {
-    root: Lease,
+    root: BlobLease,
     /// Ordered by hash.
-    files: Vec<Lease>,
+    files: Vec<BlobLease>,
 }
 
 /// The recently leased directories, by owner and listing, each with the time at which it expires.
 pub(super) struct SharedTrees(LruCache<(NodeId, Hash), (u64, Arc<LeasedTree>)>);
 
 impl LeasedTree {
-    pub(crate) fn new(root: Lease, mut files: Vec<Lease>) -> Self {
-        files.sort_unstable_by_key(Lease::blob);
+    pub(crate) fn new(root: BlobLease, mut files: Vec<BlobLease>) -> Self {
+        files.sort_unstable_by_key(BlobLease::blob);
         Self { root, files }
     }
 
     /// Returns the lease of the listing.
-    pub const fn root(&self) -> &Lease {
+    pub const fn root(&self) -> &BlobLease {
         &self.root
     }
 
     /// Returns the leases of the listing and the files, in that order.
-    pub fn leases(&self) -> impl Iterator<Item = &Lease> {
+    pub fn leases(&self) -> impl Iterator<Item = &BlobLease> {
         std::iter::once(&self.root).chain(&self.files)
     }
 
     /// Returns the lease of the listing or the file with this hash.
-    pub fn find(&self, hash: &Hash) -> Option<&Lease> {
+    pub fn find(&self, hash: &Hash) -> Option<&BlobLease> {
         if self.root.blob().hash == *hash {
             return Some(&self.root);
         }

@@ -9,36 +9,36 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TREE_MAGIC, Tree, TreeError};
 
-use super::{Lease, LeasedTree, Store};
+use super::{BlobLease, LeasedTree, Store};
 use crate::error::BlobError;
 
 /// Protects blobs from eviction until the last clone is dropped. It gives no access to the blobs,
 /// because they have not been verified.
 #[derive(Clone, Debug)]
 pub struct Protection {
-    leases: Arc<[Lease]>,
+    leases: Arc<[BlobLease]>,
 }
 
 /// One lease for each of one owner's blobs. Many directories can name the same files.
 #[derive(Debug, Default)]
-pub struct DistinctLeases(BTreeMap<BlobRef, Lease>);
+pub struct DistinctLeases(BTreeMap<BlobRef, BlobLease>);
 
 impl DistinctLeases {
     /// Returns the leases, ordered by hash.
-    pub fn into_vec(self) -> Vec<Lease> {
+    pub fn into_vec(self) -> Vec<BlobLease> {
         self.0.into_values().collect()
     }
 }
 
-impl Extend<Lease> for DistinctLeases {
-    fn extend<I: IntoIterator<Item = Lease>>(&mut self, leases: I) {
+impl Extend<BlobLease> for DistinctLeases {
+    fn extend<I: IntoIterator<Item = BlobLease>>(&mut self, leases: I) {
         self.0
             .extend(leases.into_iter().map(|lease| (lease.blob(), lease)));
     }
 }
 
-impl FromIterator<Lease> for DistinctLeases {
-    fn from_iter<I: IntoIterator<Item = Lease>>(leases: I) -> Self {
+impl FromIterator<BlobLease> for DistinctLeases {
+    fn from_iter<I: IntoIterator<Item = BlobLease>>(leases: I) -> Self {
         // Collecting into a map would first buffer all duplicates.
         let mut distinct = Self::default();
         distinct.extend(leases);
@@ -54,7 +54,7 @@ pub(crate) fn distinct_files(tree: &Tree) -> BTreeSet<BlobRef> {
 impl Store {
     /// Decodes a complete blob as a directory listing. Reads only the first bytes of any other
     /// file.
-    pub(crate) fn listing(&self, root: &Lease) -> Result<Tree, BlobError> {
+    pub(crate) fn listing(&self, root: &BlobLease) -> Result<Tree, BlobError> {
         let mut magic = [0; TREE_MAGIC.len()];
         if !(magic.len() as u64..=TREE_BYTES_MAX as u64).contains(&root.blob().size) {
             return Err(TreeError::Malformed.into());
@@ -72,7 +72,7 @@ impl Store {
     }
 
     /// Returns the files of a complete blob, or `None` if it is not a directory.
-    pub(crate) fn files(&self, root: &Lease) -> Result<Option<BTreeSet<BlobRef>>, BlobError> {
+    pub(crate) fn files(&self, root: &BlobLease) -> Result<Option<BTreeSet<BlobRef>>, BlobError> {
         match self.listing(root) {
             Ok(tree) => Ok(Some(distinct_files(&tree))),
             Err(BlobError::Tree(_)) => Ok(None),
@@ -88,7 +88,7 @@ impl Store {
     }
 
     /// Offers the leases of a directory and of all its files to [`Self::shared_tree`].
-    pub(crate) fn share_tree(&self, root: Lease, files: Vec<Lease>) -> Arc<LeasedTree> {
+    pub(crate) fn share_tree(&self, root: BlobLease, files: Vec<BlobLease>) -> Arc<LeasedTree> {
         let tree = LeasedTree::new(root, files);
         self.shared_trees.lock().insert(clock::monotonic().0, tree)
     }
@@ -98,7 +98,7 @@ impl Store {
         &self,
         owner: NodeId,
         blobs: impl IntoIterator<Item = BlobRef>,
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         blobs
             .into_iter()
             .map(|blob| self.get(owner, &blob).ok_or(BlobError::Missing(blob.hash)))
@@ -107,7 +107,11 @@ impl Store {
 
     /// Leases a blob and, if it is a directory, all its files. Fails if any of them is missing or
     /// damaged.
-    pub(crate) fn get_whole(&self, owner: NodeId, blob: BlobRef) -> Result<Vec<Lease>, BlobError> {
+    pub(crate) fn get_whole(
+        &self,
+        owner: NodeId,
+        blob: BlobRef,
+    ) -> Result<Vec<BlobLease>, BlobError> {
         let root = self
             .get(owner, &blob)
             .ok_or(BlobError::Missing(blob.hash))?;
@@ -123,7 +127,7 @@ impl Store {
         &self,
         blob: BlobRef,
         is_directory: bool,
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         let root = self
             .get(self.me, &blob)
             .ok_or(BlobError::Missing(blob.hash))?;
@@ -137,7 +141,7 @@ impl Store {
 
     /// Leases a blob and, if it is a directory, those of its files that exist. Does not verify
     /// them.
-    pub(crate) fn peek_all(&self, owner: NodeId, root: &BlobRef) -> Vec<Lease> {
+    pub(crate) fn peek_all(&self, owner: NodeId, root: &BlobRef) -> Vec<BlobLease> {
         let Some(root) = self.peek(owner, root) else {
             return Vec::new();
         };
@@ -185,7 +189,7 @@ impl Store {
             .peek_all(owner, root)
             .iter()
             .skip(1)
-            .map(Lease::blob)
+            .map(BlobLease::blob)
             .collect();
         self.remove(owner, root)?;
         for file in &files {
@@ -200,13 +204,13 @@ impl Store {
     /// A peer chooses `blobs`, so this reads at most [`TREE_BYTES_MAX`] of listings, and ignores
     /// the files of the rest.
     pub(crate) fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
-        let complete = |blob: &BlobRef| self.peek(owner, blob).filter(Lease::is_complete);
+        let complete = |blob: &BlobRef| self.peek(owner, blob).filter(BlobLease::is_complete);
         let mut all: BTreeSet<BlobRef> = blobs
             .iter()
             .copied()
             .filter(|blob| self.shared_tree(owner, blob).is_none())
             .collect();
-        let roots: Vec<Lease> = all.iter().filter_map(complete).collect();
+        let roots: Vec<BlobLease> = all.iter().filter_map(complete).collect();
 
         let mut budget_bytes = TREE_BYTES_MAX as u64;
         for root in roots {

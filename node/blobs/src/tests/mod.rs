@@ -32,7 +32,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::wire::{
     BlobRequest, Data, Find, Purchase, Read, ReplicaOrder, ReplicaStatus, SaleStatus,
 };
-use crate::{BlobError, BlobParts, Blobs, Lease, PinSettings, Ticket};
+use crate::{BlobError, BlobLease, BlobParts, Blobs, PinSettings, Ticket};
 
 const MIB: usize = 1 << 20;
 /// Long enough that a slow machine does not look like a fault.
@@ -219,7 +219,7 @@ impl Node {
         self.blobs.ticket(grantee.id, &[], &[blob], TIMEOUT)
     }
 
-    async fn fetch(&self, owner: &Self, blob: BlobRef) -> Result<Lease, BlobError> {
+    async fn fetch(&self, owner: &Self, blob: BlobRef) -> Result<BlobLease, BlobError> {
         self.blobs.fetch(&owner.ticket(self, blob), blob, &[]).await
     }
 
@@ -241,7 +241,7 @@ fn content(seed: u64, size: usize) -> Vec<u8> {
 }
 
 /// Hashes a leased file, independently of the store.
-fn on_disk(lease: &Lease) -> BlobRef {
+fn on_disk(lease: &BlobLease) -> BlobRef {
     BlobRef::of(&std::fs::read(lease.path()).unwrap())
 }
 

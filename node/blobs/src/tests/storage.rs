@@ -287,7 +287,7 @@ async fn only_an_interrupted_download_is_discarded() {
     assert!(reader.blobs.contains(owner.id, &whole));
 }
 
-fn import_result(node: &Node, bytes: &[u8]) -> Lease {
+fn import_result(node: &Node, bytes: &[u8]) -> BlobLease {
     let file = node.blobs.temp_file();
     std::fs::write(file.path(), bytes).unwrap();
     node.blobs.import_result(node.id, file.path()).unwrap()

@@ -18,7 +18,7 @@ use super::ask_error::AskError;
 use super::in_flight::Grant;
 use super::plan::{Outcome, POLL_MS, Plan};
 use crate::error::BlobError;
-use crate::store::{Lease, Partial, Verified};
+use crate::store::{BlobLease, Partial, Verified};
 use crate::wire::{Claim, Locate, READ_BYTES_MAX, Read};
 
 const LOCATE_RETRY: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ enum Event {
 pub(super) struct Download<'a> {
     pub(super) transfer: &'a Transfer,
     pub(super) claim: &'a Claim,
-    pub(super) lease: &'a Lease,
+    pub(super) lease: &'a BlobLease,
     /// `None` for a blob of one block, which is written at once.
     pub(super) partial: Option<&'a Arc<Partial>>,
     /// The node whose share of the quota applies.

@@ -28,7 +28,7 @@ use self::in_flight::{InFlight, READS_MAX};
 pub(crate) use self::plan::HOLDERS_MAX;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::store::{BLOCK_BYTES, Lease, LeasedTree, Store, distinct_files, quota_bytes};
+use crate::store::{BLOCK_BYTES, BlobLease, LeasedTree, Store, distinct_files, quota_bytes};
 use crate::ticket::Ticket;
 use crate::wire::{BlobRequest, Claim};
 
@@ -101,7 +101,7 @@ impl Transfer {
         blob: BlobRef,
         holders: &[NodeId],
         wanted_by: NodeId,
-    ) -> Result<Lease, BlobError> {
+    ) -> Result<BlobLease, BlobError> {
         let owner = ticket.owner;
         if let Some(lease) = self.store.get_if_verified(owner, &blob) {
             return Ok(lease);
@@ -156,7 +156,7 @@ impl Transfer {
         holders: &[NodeId],
         wanted_by: NodeId,
         called_us: u64,
-    ) -> Result<Lease, BlobError> {
+    ) -> Result<BlobLease, BlobError> {
         let owner = claim.ticket.owner;
         let blob = claim.blob;
         // This does no content I/O, so running it inline is faster than using the blocking pool.
@@ -183,11 +183,11 @@ impl Transfer {
 
     async fn download(
         &self,
-        lease: &Lease,
+        lease: &BlobLease,
         claim: &Claim,
         holders: &[NodeId],
         wanted_by: NodeId,
-    ) -> Result<Lease, BlobError> {
+    ) -> Result<BlobLease, BlobError> {
         let download = Download {
             transfer: self,
             claim,
@@ -245,9 +245,9 @@ impl Transfer {
     async fn fetch_listed(
         &self,
         ticket: &Ticket,
-        root: &Lease,
+        root: &BlobLease,
         holders: &[NodeId],
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         let store = Arc::clone(&self.store);
         let listed = root.clone();
         let read = move || store.listing(&listed).map(|tree| distinct_files(&tree));
@@ -270,11 +270,11 @@ impl Transfer {
     pub(crate) async fn fetch_files(
         &self,
         ticket: &Ticket,
-        root: Lease,
+        root: BlobLease,
         files: BTreeSet<BlobRef>,
         holders: &[NodeId],
         wanted_by: NodeId,
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         let store = Arc::clone(&self.store);
         let owner = ticket.owner;
         let tree = Some(root.blob());
@@ -318,7 +318,7 @@ impl Transfer {
         blob: BlobRef,
         holders: &[NodeId],
         limit_bytes: u64,
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         self.fetch_whole(ticket, blob, holders, limit_bytes, ticket.owner)
             .await
     }
@@ -333,7 +333,7 @@ impl Transfer {
         ticket: &Ticket,
         blob: BlobRef,
         holders: &[NodeId],
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         self.fetch_whole(
             ticket,
             blob,
@@ -351,7 +351,7 @@ impl Transfer {
         holders: &[NodeId],
         limit_bytes: u64,
         wanted_by: NodeId,
-    ) -> Result<Vec<Lease>, BlobError> {
+    ) -> Result<Vec<BlobLease>, BlobError> {
         check_fit(blob, &BTreeSet::new(), limit_bytes)?;
         let root = self.fetch(ticket, None, blob, holders, wanted_by).await?;
         if !ticket.covers_files_of(&blob.hash) {

@@ -46,13 +46,13 @@ pub(super) async fn run(parts: &DutyParts) {
 
 fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLostSector> {
     let status = parts.ledger.health().chain_status();
-    let transport = parts.sectors.post();
+    let transport = parts.sectors.transport();
     if !status.is_validator || transport.control().is_membership_closed() || is_cut_off(parts) {
         *watch = LossWatch::default();
         return Vec::new();
     }
 
-    let roster = parts.sectors.post().roster().load();
+    let roster = parts.sectors.transport().roster().load();
     let now = clock::monotonic();
     let voters = roster
         .sectors
@@ -81,7 +81,7 @@ fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLos
 
 /// Returns whether this validator has no peers, or reaches no majority of the validators.
 fn is_cut_off(parts: &DutyParts) -> bool {
-    let transport = parts.sectors.post();
+    let transport = parts.sectors.transport();
     let Ok(validators) = parts
         .ledger
         .reader()

@@ -180,8 +180,8 @@ impl Service {
     /// Records which other agentless voters are disconnected. Dials any that have been disconnected
     /// for a long time.
     fn check_co_voters(&mut self) {
-        let roster = self.parts.sectors.post().roster().load();
-        let transport = self.parts.sectors.post();
+        let roster = self.parts.sectors.transport().roster().load();
+        let transport = self.parts.sectors.transport();
         let is_agentless = |node: &NodeId| {
             roster
                 .nodes
@@ -258,7 +258,7 @@ impl Service {
         };
 
         let due = self.handle.schedulers().canaries.due(
-            sectors.post().now().to_ms(),
+            sectors.transport().now().to_ms(),
             &running,
             |sector| {
                 sectors
@@ -332,7 +332,7 @@ impl Service {
         let Some(period) = AttestationScheduler::period(now) else {
             return BTreeMap::new();
         };
-        let roster = self.parts.sectors.post().roster().load();
+        let roster = self.parts.sectors.transport().roster().load();
         let voter_states = self.parts.sectors.voter_groups().states().into_iter();
         let voting =
             voter_states.filter(|(sector, _)| voters(&roster, *sector).contains(&self.parts.me));
@@ -424,12 +424,12 @@ impl AttestationView for View<'_> {
     }
 
     fn away(&self, sector: SectorId) -> BTreeSet<NodeId> {
-        let roster = self.sectors.post().roster().load();
+        let roster = self.sectors.transport().roster().load();
         let now = clock::monotonic();
         let mut nodes = away(
             &roster,
             &self.sectors.registry().view(sector),
-            self.sectors.post().now(),
+            self.sectors.transport().now(),
         );
         nodes.extend(
             voters(&roster, sector)

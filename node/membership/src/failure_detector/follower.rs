@@ -30,7 +30,7 @@ pub(super) async fn follow(sectors: &SectorHandle) {
     let mut turn = 0_usize;
     let mut since = Instant::now();
     loop {
-        let mut hubs: Vec<NodeId> = sectors.post().roster().hubs().nodes();
+        let mut hubs: Vec<NodeId> = sectors.transport().roster().hubs().nodes();
         last.retain(|hub, _| hubs.contains(hub));
         let first = turn.checked_rem(hubs.len()).unwrap_or(0);
         hubs.rotate_left(first);
@@ -56,7 +56,7 @@ async fn poll(
     last: &mut BTreeMap<NodeId, HealthBulletin>,
 ) -> bool {
     let health = sectors.health();
-    let Some(polled) = fetch(sectors.post(), hub, last.get(&hub).cloned(), true).await else {
+    let Some(polled) = fetch(sectors.transport(), hub, last.get(&hub).cloned(), true).await else {
         return false;
     };
 
@@ -78,7 +78,9 @@ async fn poll(
     if !agreed.restricts_like(&polled) {
         for &other in others {
             let known = last.get(&other).cloned();
-            asked.push(async move { (other, fetch(sectors.post(), other, known, false).await) });
+            asked.push(
+                async move { (other, fetch(sectors.transport(), other, known, false).await) },
+            );
         }
     }
     while !agreed.restricts_like(&polled)
@@ -135,9 +137,15 @@ async fn fetch(
 
 /// Sends this node's breaker commands to `node`, and merges those in the response.
 pub(super) async fn exchange_commands(sectors: &SectorHandle, node: NodeId) {
-    let orders = sectors.health().exchange(Vec::new(), sectors.post().now());
+    let orders = sectors
+        .health()
+        .exchange(Vec::new(), sectors.transport().now());
     // A failed exchange is retried after the next summary or bulletin.
-    if let Ok(theirs) = sectors.post().ask(node, BreakerOrders { orders }).await {
-        sectors.health().exchange(theirs, sectors.post().now());
+    if let Ok(theirs) = sectors
+        .transport()
+        .ask(node, BreakerOrders { orders })
+        .await
+    {
+        sectors.health().exchange(theirs, sectors.transport().now());
     }
 }

@@ -55,7 +55,7 @@ pub fn start(sectors: &SectorHandle, ledger: &LedgerReader, data: &Path, stop: &
         Arc::new(BreakerCommandStore::open(
             data.join("breakers.json"),
             ledger.clone(),
-            sectors.post().now().to_ms(),
+            sectors.transport().now().to_ms(),
         ))
     };
     let orders = Arc::clone(sectors.health().0.orders.get_or_init(open));
@@ -112,7 +112,7 @@ impl<'a> Service<'a> {
 
     async fn run(mut self, stop: &CancellationToken) {
         loop {
-            if let Err(error) = self.tick(self.sectors.post().now()) {
+            if let Err(error) = self.tick(self.sectors.transport().now()) {
                 tracing::warn!(%error, "skipping health check: cannot read the ledger");
             }
             let mut next_tick = std::pin::pin!(shared_tick::sleep(POLL_INTERVAL));
@@ -129,14 +129,14 @@ impl<'a> Service<'a> {
     }
 
     fn tick(&mut self, now: TimeUs) -> Result<(), StateError> {
-        let is_ordinary = self.sectors.post().is_ordinary();
+        let is_ordinary = self.sectors.transport().is_ordinary();
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary {
             tracing::debug!(is_ordinary, "role changed; resetting mesh health");
             self.on_role_change();
         }
 
         let health = self.sectors.health();
-        let transport = self.sectors.post();
+        let transport = self.sectors.transport();
         let rules = self.rules(now)?;
         let overrides = self.orders.overrides().clone();
 
@@ -197,7 +197,7 @@ impl<'a> Service<'a> {
 
     fn publish_bulletin(&mut self, now: TimeUs, view: &HealthView, overrides: &BreakerOverrides) {
         let sectors = self.sectors;
-        let roster = self.sectors.post().roster().load();
+        let roster = self.sectors.transport().roster().load();
         let mut new = HealthBulletin::of(view);
         new.conflicts = sectors.conflict_counts();
         new.orders = overrides.digest();
@@ -221,7 +221,7 @@ impl<'a> Service<'a> {
     }
 
     fn rules(&mut self, now: TimeUs) -> Result<Arc<HealthRules>, StateError> {
-        let roster = self.sectors.post().roster().load();
+        let roster = self.sectors.transport().roster().load();
 
         if let Some((rules, at, of)) = &self.rules {
             let after_change_us = (roster.nodes.len() as u64)
@@ -282,16 +282,16 @@ impl<'a> Service<'a> {
         for host in monitor.begin_probes(now, PROBES_MAX.saturating_sub(self.probes.len())) {
             tracing::debug!(%host, "probing host: its heartbeats are overdue");
             let witnesses = witnesses(
-                &sectors.post().roster().load(),
+                &sectors.transport().roster().load(),
                 &rules.census,
                 sector,
-                [sectors.post().me(), host],
+                [sectors.transport().me(), host],
             );
             self.probes.push(Box::pin(async move {
                 (
                     sector,
                     host,
-                    probe(sectors.post(), sectors.health(), host, &witnesses).await,
+                    probe(sectors.transport(), sectors.health(), host, &witnesses).await,
                 )
             }));
         }
@@ -312,7 +312,7 @@ impl<'a> Service<'a> {
         let is_changed = self
             .monitors
             .get_mut(&sector)
-            .is_some_and(|monitor| monitor.on_probe(self.sectors.post().now(), host, outcome));
+            .is_some_and(|monitor| monitor.on_probe(self.sectors.transport().now(), host, outcome));
 
         let reason = match outcome {
             _ if !is_changed => return,
@@ -326,7 +326,7 @@ impl<'a> Service<'a> {
             }
         };
 
-        let transport = self.sectors.post();
+        let transport = self.sectors.transport();
         let log = if transport.roster().may_be_absent(host) {
             EventLog::info
         } else {
@@ -353,7 +353,7 @@ impl<'a> Service<'a> {
             if self.exchanges.len() < EXCHANGES_MAX
                 && !std::mem::take(&mut state.to_compare).is_empty()
             {
-                for node in first_recipients(sectors.post(), overrides) {
+                for node in first_recipients(sectors.transport(), overrides) {
                     self.exchanges
                         .push(Box::pin(exchange_commands(sectors, node)));
                 }
@@ -371,7 +371,7 @@ impl<'a> Service<'a> {
                 let Some(other) = sectors
                     .coordinators()
                     .get(sector)
-                    .filter(|coordinator| coordinator.node != sectors.post().me())
+                    .filter(|coordinator| coordinator.node != sectors.transport().me())
                 else {
                     return;
                 };

@@ -103,7 +103,7 @@ impl Events<'_> {
             .filter(|agent| {
                 is_stale(agent) || mesh.holder_of(Scope::Cluster(agent.cluster)).is_none()
             })
-            .any(|agent| agent.node == mesh.me() || mesh.post().reaches(agent.node))
+            .any(|agent| agent.node == mesh.me() || mesh.transport().reaches(agent.node))
     }
 
     async fn directory(&self) -> Result<Directory, EventError> {

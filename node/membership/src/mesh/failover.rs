@@ -124,7 +124,7 @@ impl MeshHandle {
         let away: BTreeSet<NodeId> = gone
             .iter()
             .copied()
-            .filter(|node| !self.post().reaches(*node))
+            .filter(|node| !self.transport().reaches(*node))
             .collect();
         let is_orphan = |agent: &&AgentRecord| {
             let roles = [
@@ -168,7 +168,7 @@ impl MeshHandle {
     /// Returns whether a node has resumed its role. A connection is not enough: a restarted node
     /// holds no role until it has synchronised its sector.
     async fn is_back(&self, node: NodeId, sector: SectorId) -> bool {
-        let transport = self.post();
+        let transport = self.transport();
         let mut limit = ASK_TIME;
         if transport.reaches(node) {
             limit += transport.round_trip_timeout(node);

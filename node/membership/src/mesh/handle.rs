@@ -91,7 +91,7 @@ impl MeshHandle {
     }
 
     /// Returns the client that encodes envelopes and sends messages on the "control" lane.
-    pub const fn post(&self) -> &MeshTransport {
+    pub const fn transport(&self) -> &MeshTransport {
         &self.transport
     }
 

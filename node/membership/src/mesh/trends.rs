@@ -50,10 +50,10 @@ impl SharedTrends {
 
     fn sample(&self, sectors: &SectorHandle, now: TimeUs) {
         let voted: Vec<SectorId> = sectors
-            .post()
+            .transport()
             .roster()
             .load()
-            .sectors_voted_in_by(sectors.post().me())
+            .sectors_voted_in_by(sectors.transport().me())
             .collect();
         let mut trends = self.lock();
         trends.retain(|sector| voted.contains(&sector));
@@ -94,6 +94,6 @@ pub(super) async fn run(trends: &SharedTrends, sectors: &SectorHandle, stop: &Ca
             () = &mut record_slis => return,
             () = shared_tick::sleep(POLL_INTERVAL) => {}
         }
-        trends.sample(sectors, sectors.post().now());
+        trends.sample(sectors, sectors.transport().now());
     }
 }

@@ -18,7 +18,7 @@ impl SectorHandle {
     ///
     /// If the message reveals a gap, the missing updates are fetched in the background.
     pub(crate) fn on_gossip(&self, data: &[u8]) -> ValidationResult {
-        let (message, signer) = match self.post().decode_gossip(data) {
+        let (message, signer) = match self.transport().decode_gossip(data) {
             Ok(opened) => opened,
             Err(DecodeError::Wire(
                 error @ (WireError::Expired { .. } | WireError::UnknownVersion { .. }),
@@ -36,12 +36,12 @@ impl SectorHandle {
         let sector = message.sector();
         let _span = sector_span(sector).entered();
         let coordinator = message.claim().coordinator;
-        if !members::voters(&self.post().roster().load(), sector).contains(&coordinator.node) {
+        if !members::voters(&self.transport().roster().load(), sector).contains(&coordinator.node) {
             tracing::debug!(node = %coordinator.node, "ignored sector gossip message: its author is not a voter");
             // Ignore instead of rejecting, because the local ledger may be behind.
             return ValidationResult::Ignore;
         }
-        if self.post().host_key(coordinator.node) != Some(signer) {
+        if self.transport().host_key(coordinator.node) != Some(signer) {
             tracing::debug!(node = %coordinator.node, "rejected sector gossip message: not signed by the coordinator");
             return ValidationResult::Reject;
         }
@@ -54,7 +54,7 @@ impl SectorHandle {
                 self.health()
                     .state()
                     .mesh
-                    .on_announcement(self.post().now(), sector);
+                    .on_announcement(self.transport().now(), sector);
                 ValidationResult::Accept
             }
             SectorGossip::Summary {
@@ -80,7 +80,7 @@ impl SectorHandle {
     /// Records the health report from an accepted summary.
     pub(super) fn on_health(&self, sector: SectorId, health: Option<Box<SectorHealth>>) {
         let Some(mut health) = health else { return };
-        let roster = self.post().roster().load();
+        let roster = self.transport().roster().load();
 
         let is_in_sector = |scope| match scope {
             Scope::Global => false,
@@ -106,14 +106,15 @@ impl SectorHandle {
         let compares_orders =
             kept.contains(&sector) || is_orphan || !self.voter_groups().coordinated().is_empty();
         self.health()
-            .on_sector_health(self.post().now(), sector, *health, compares_orders);
+            .on_sector_health(self.transport().now(), sector, *health, compares_orders);
     }
 
     /// Handles a delta that `from` has sent to this node alone. Only a private mesh allows that.
     pub(crate) fn on_direct_delta(&self, from: NodeId, delta: SectorDelta) {
         let _span = sector_span(delta.sector).entered();
-        let is_voter = members::voters(&self.post().roster().load(), delta.sector).contains(&from);
-        if is_voter && self.post().control().is_membership_closed() {
+        let is_voter =
+            members::voters(&self.transport().roster().load(), delta.sector).contains(&from);
+        if is_voter && self.transport().control().is_membership_closed() {
             self.on_delta(delta);
         } else {
             tracing::debug!(%from, "ignored sector update: the sender is not a voter of a private mesh");
@@ -127,12 +128,12 @@ impl SectorHandle {
             return;
         }
 
-        let host_key = |host| self.post().host_key(host);
+        let host_key = |host| self.transport().host_key(host);
         let trust = Trust::Checked {
-            context: self.post().context(),
+            context: self.transport().context(),
             host_key: &host_key,
         };
-        match self.registry().follow(delta, trust, self.post().now()) {
+        match self.registry().follow(delta, trust, self.transport().now()) {
             Ok(_) => {}
             Err(ApplyDeltaError::Registry(RegistryError::Gap { .. })) => {
                 tracing::debug!("gossip skipped a sector update; fetching it");

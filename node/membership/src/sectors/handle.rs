@@ -144,7 +144,7 @@ impl SectorHandle {
         &self.0.changes
     }
 
-    pub(crate) fn post(&self) -> &MeshTransport {
+    pub(crate) fn transport(&self) -> &MeshTransport {
         &self.0.transport
     }
 
@@ -167,7 +167,7 @@ impl SectorHandle {
 
     /// Returns the total conflict counts from the latest summary of each sector.
     pub fn conflict_counts(&self) -> ConflictCounts {
-        if self.post().is_ordinary() {
+        if self.transport().is_ordinary() {
             return self.health().state().followed.conflicts;
         }
         self.coordinators().conflict_counts()

@@ -109,8 +109,8 @@ impl SectorService {
 
     async fn run(mut self) {
         let mut finals = self.ledger.finals();
-        let control = self.handle.post().control().clone();
-        let mut roles = self.handle.post().roster().hubs().changes();
+        let control = self.handle.transport().control().clone();
+        let mut roles = self.handle.transport().roster().hubs().changes();
         loop {
             self.follow_topology().await;
             self.follow_topics(&control).await;
@@ -139,14 +139,14 @@ impl SectorService {
     }
 
     async fn follow_topology(&mut self) {
-        let roster = self.handle.post().roster().load();
+        let roster = self.handle.transport().roster().load();
         let before = self.seen.replace(Arc::clone(&roster));
         let is_same = before
             .as_ref()
             .is_some_and(|seen| Arc::ptr_eq(seen, &roster));
 
-        let me = self.handle.post().me();
-        let is_ordinary = self.handle.post().is_ordinary();
+        let me = self.handle.transport().me();
+        let is_ordinary = self.handle.transport().is_ordinary();
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary || !is_same {
             self.handle.registry().on_topology(&roster, is_ordinary);
             self.handle.voter_groups().on_topology(&roster);
@@ -174,7 +174,7 @@ impl SectorService {
                     voter_state.lock().coordinator.set_members(
                         clusters,
                         others,
-                        self.handle.post().now(),
+                        self.handle.transport().now(),
                     );
                     self.handle.voter_groups().insert(sector, voter_state);
                     self.voting
@@ -238,9 +238,9 @@ impl SectorService {
     /// call keeps those connections from being closed as idle. In a private mesh, all members stay
     /// connected anyway.
     fn dial_leads(&self, control: &Control) {
-        let me = self.handle.post().me();
-        let roster = self.handle.post().roster().load();
-        let is_ordinary = self.handle.post().is_ordinary();
+        let me = self.handle.transport().me();
+        let roster = self.handle.transport().roster().load();
+        let is_ordinary = self.handle.transport().is_ordinary();
         if control.is_membership_closed() {
             return;
         }
@@ -282,7 +282,7 @@ impl SectorService {
     /// later generation has replaced. Also forgets groups that their voter loop has stopped, so
     /// that they start again.
     async fn leave_groups(&mut self, roster: &Roster) {
-        let me = self.handle.post().me();
+        let me = self.handle.transport().me();
         let is_over = |(sector, group): &(SectorId, GroupId)| {
             !members::voters(roster, *sector).contains(&me)
                 || members::group_of(roster, *sector) != *group
@@ -318,7 +318,7 @@ impl SectorService {
 
             let sector = record.id;
             let is_replaced =
-                record.replaced > 0 && !record.voters.contains(&self.handle.post().me());
+                record.replaced > 0 && !record.voters.contains(&self.handle.transport().me());
             let first_kept = GroupId::sector(
                 sector.0,
                 0,
@@ -333,9 +333,9 @@ impl SectorService {
     /// Fetches anything that gossip did not deliver. Returns `true` while essential state is still
     /// missing.
     fn refresh_replicas(&self) -> bool {
-        let now = self.handle.post().now();
+        let now = self.handle.transport().now();
         let mut is_incomplete = false;
-        let roster = self.handle.post().roster().load();
+        let roster = self.handle.transport().roster().load();
         for sector in self
             .handle
             .registry()

@@ -99,13 +99,17 @@ pub(super) async fn start(
         .sectors
         .get(&sector)
         .is_some_and(|record| record.replaced == 0);
-    if sectors.post().control().is_membership_closed() {
+    if sectors.transport().control().is_membership_closed() {
         voter_state.lock().coordinator.defer_routine_heartbeats();
     }
 
     let app = SectorApp::new(sector, generation, voter_state.clone());
     let group = groups
-        .start(config, electorate(sectors.post(), sector), Box::new(app))
+        .start(
+            config,
+            electorate(sectors.transport(), sector),
+            Box::new(app),
+        )
         .await?;
 
     let members = members::voters(roster, sector)
@@ -169,7 +173,7 @@ impl Voter {
         tracing::debug!(group = %self.group.id(), "joined the sector's Raft group");
         let mut leadership = self.group.watch();
         loop {
-            if !self.is_current(&self.sectors.post().roster().load()) {
+            if !self.is_current(&self.sectors.transport().roster().load()) {
                 return;
             }
 
@@ -192,8 +196,8 @@ impl Voter {
                 () = stop.cancelled() => return,
                 alive = changed(&mut leadership) => if !alive {
                     // Stopping is expected if this node has been replaced as a voter.
-                    let roster = self.sectors.post().roster().load();
-                    if self.is_current(&roster) && members::voters(&roster, self.sector).contains(&self.sectors.post().me()) {
+                    let roster = self.sectors.transport().roster().load();
+                    if self.is_current(&roster) && members::voters(&roster, self.sector).contains(&self.sectors.transport().me()) {
                         tracing::error!(sector = %self.sector, "sector's Raft group stopped unexpectedly; restarting it");
                         groups.stop(self.group.id()).await.ok();
                     }
@@ -221,7 +225,7 @@ impl Voter {
 
     /// Sleeps until the next deadline, or until the next shared tick if no deadline is near.
     fn until_due(&self) -> Sleep {
-        let now = self.sectors.post().now();
+        let now = self.sectors.transport().now();
         let voter_state = self.voter_state.lock();
         let due = voter_state.coordinator.next_wakeup(&voter_state.state, now);
         // Without a claim nothing is announced, so a past deadline must not keep this loop busy.
@@ -244,14 +248,14 @@ impl Voter {
     }
 
     fn tick(&mut self) {
-        let now = self.sectors.post().now();
+        let now = self.sectors.transport().now();
         self.follow_leadership(now);
         self.follow_claim();
         self.follow_members();
         self.refresh_replica(now);
         self.watch_progress(now);
 
-        let stamp = self.sectors.post().stamp();
+        let stamp = self.sectors.transport().stamp();
         let view = self.sectors.registry().view(self.sector);
         let actions = {
             let mut voter_state = self.voter_state.lock();
@@ -262,7 +266,7 @@ impl Voter {
             if !self.sectors.is_retired() {
                 voter_state
                     .coordinator
-                    .on_seen(self.sectors.post().me(), now);
+                    .on_seen(self.sectors.transport().me(), now);
             }
             voter_state
                 .coordinator
@@ -273,7 +277,7 @@ impl Voter {
         let Some(claim) = self
             .claim
             .clone()
-            .filter(|claim| claim.coordinator.node == self.sectors.post().me())
+            .filter(|claim| claim.coordinator.node == self.sectors.transport().me())
         else {
             return;
         };
@@ -288,7 +292,7 @@ impl Voter {
     /// ledger has changed.
     fn follow_claim(&mut self) {
         let leadership = self.group.leadership();
-        let roster = self.sectors.post().roster().load();
+        let roster = self.sectors.transport().roster().load();
         if !self
             .claim_for
             .as_ref()
@@ -336,7 +340,7 @@ impl Voter {
         leadership.is_leader
             && is_checked
             && self.claim.is_none()
-            && self.is_current(&self.sectors.post().roster().load())
+            && self.is_current(&self.sectors.transport().roster().load())
     }
 
     /// Returns whether this node is still the Raft leader although a majority has elected a later
@@ -346,7 +350,7 @@ impl Voter {
     /// then tells the old leader of the new term, so it keeps its role for as long as it does not
     /// hear or accept the new leader.
     fn poll_stale_leadership(&mut self) -> bool {
-        let now = self.sectors.post().now();
+        let now = self.sectors.transport().now();
         let own = self.leadership();
 
         let is_later = |coordinator: Coordinator| {
@@ -371,7 +375,7 @@ impl Voter {
     /// Suspends a leader that sends heartbeats but commits no leases, and publishes the group's
     /// offences.
     fn watch_progress(&mut self, now: TimeUs) {
-        let roster = self.sectors.post().roster().load();
+        let roster = self.sectors.transport().roster().load();
         let Leadership {
             term,
             leader,
@@ -380,7 +384,7 @@ impl Voter {
 
         let voters = members::voters(&roster, self.sector);
         let is_up = |voter: &&NodeId| {
-            **voter == self.sectors.post().me() || self.sectors.post().reaches(**voter)
+            **voter == self.sectors.transport().me() || self.sectors.transport().reaches(**voter)
         };
 
         // Expect leases only if an honest leader could commit them. That needs a quorum, a cluster
@@ -431,7 +435,7 @@ impl Voter {
     /// On the leader, reconciles the group's membership with the ledger. New voters catch up as
     /// learners, and replaced voters are removed.
     fn follow_members(&self) {
-        let roster = self.sectors.post().roster().load();
+        let roster = self.sectors.transport().roster().load();
         if !self.group.is_leader() || !self.is_current(&roster) {
             return;
         }
@@ -485,7 +489,7 @@ impl Voter {
 
         if leadership.is_leader && has_applied_all {
             if term != Some(leadership.term) {
-                let roster = self.sectors.post().roster().load();
+                let roster = self.sectors.transport().roster().load();
                 let (clusters, others) = members::candidates(&roster, self.sector);
                 voter_state.coordinator.set_members(clusters, others, now);
                 voter_state.coordinator.set_sectors(roster.sectors.len());
@@ -497,13 +501,13 @@ impl Voter {
                 // as down. Otherwise a crashed coordinator's cluster leases would be renewed once
                 // more. In a private mesh, the same holds for every member.
                 let voters = members::voters(&roster, self.sector);
-                let dials_all = self.sectors.post().control().is_membership_closed();
+                let dials_all = self.sectors.transport().control().is_membership_closed();
                 let dialled = roster
                     .nodes
                     .keys()
                     .filter(|node| dials_all || voters.contains(node));
                 for &node in dialled {
-                    if !self.sectors.post().reaches(node) {
+                    if !self.sectors.transport().reaches(node) {
                         voter_state.coordinator.on_down(node);
                     }
                 }
@@ -581,16 +585,19 @@ impl Voter {
         match action {
             CoordinatorAction::Propose(entry) => self.propose(&entry),
             CoordinatorAction::GossipDelta(delta)
-                if self.sectors.post().control().is_membership_closed() =>
+                if self.sectors.transport().control().is_membership_closed() =>
             {
                 self.send_to_members(&delta);
             }
             // Skip gossip if all nodes are voters, because they get updates from the Raft group.
             CoordinatorAction::GossipDelta(_)
-                if !members::has_followers(&self.sectors.post().roster().load(), self.sector) => {}
+                if !members::has_followers(
+                    &self.sectors.transport().roster().load(),
+                    self.sector,
+                ) => {}
             CoordinatorAction::GossipDelta(delta) => {
                 let topic = lanes::topic_sector(self.sector);
-                self.sectors.post().publish(
+                self.sectors.transport().publish(
                     &topic,
                     &SectorGossip::Delta {
                         claim: claim.clone(),
@@ -613,21 +620,23 @@ impl Voter {
                     summary,
                     health,
                 };
-                self.sectors.post().publish(lanes::TOPIC_SUMMARY, &message);
+                self.sectors
+                    .transport()
+                    .publish(lanes::TOPIC_SUMMARY, &message);
             }
             CoordinatorAction::AskFull { host, newest } => {
                 let notice = ControlNotice::AskFull {
                     sector: self.sector,
                     newest,
                 };
-                self.sectors.post().notify(host, notice);
+                self.sectors.transport().notify(host, notice);
             }
         }
     }
 
     /// Sends a delta to the connected members that replicate the sector but are not its voters.
     fn send_to_members(&self, delta: &SectorDelta) {
-        let transport = self.sectors.post();
+        let transport = self.sectors.transport();
         let roster = transport.roster().load();
         let voters = members::voters(&roster, self.sector);
         for &node in roster.nodes.keys().filter(|node| !voters.contains(node)) {
@@ -645,7 +654,7 @@ impl Voter {
                 "dropped Raft proposal: too many are in flight"
             );
             self.sectors
-                .post()
+                .transport()
                 .metrics()
                 .count_drops("sector-proposals", 1);
             return;
@@ -674,9 +683,10 @@ impl Voter {
         let is_new = now <= announce.until;
         // In a large mesh summaries are rare, so announcements continue as keepalives.
         if is_new
-            || summary_period_us(self.sectors.post().roster().load().sectors.len()) > ALIVE_EVERY_US
+            || summary_period_us(self.sectors.transport().roster().load().sectors.len())
+                > ALIVE_EVERY_US
         {
-            self.sectors.post().publish(
+            self.sectors.transport().publish(
                 lanes::TOPIC_SUMMARY,
                 &SectorGossip::Leads {
                     sector: self.sector,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 
-use mesh30k_blobs::{Lease, TempFile};
+use mesh30k_blobs::{BlobLease, TempFile};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_plans_core::api::ModelSource;
 use mesh30k_plans_core::value::{INLINE_BYTES_MAX, Value};
@@ -18,7 +18,7 @@ use crate::services::Services;
 pub(crate) struct Output {
     pub(crate) value: Value,
     /// Protect the blobs that the call has created or passed on from eviction.
-    pub(crate) leases: Vec<Lease>,
+    pub(crate) leases: Vec<BlobLease>,
     pub(crate) cost: Uftns,
     pub(crate) carbon_ug: u64,
     /// One entry for each answer of a model that the call has used.
@@ -128,7 +128,7 @@ impl Output {
         )
     }
 
-    fn retain(&mut self, lease: Lease) -> BlobRef {
+    fn retain(&mut self, lease: BlobLease) -> BlobRef {
         let blob = lease.blob();
         self.budget.count([blob]);
         self.leases.push(lease);

@@ -6,7 +6,7 @@ use std::io::{self, BufReader, Read as _};
 
 use mesh30k_agents_core::ToolCall;
 use mesh30k_api::calls::AgentAddress;
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::action::ToolName;
 use mesh30k_plans_core::interpreter::Call;
@@ -61,7 +61,7 @@ pub(crate) fn spec(
     id: Hash,
     calls: &[Call],
     budget: &StorageBudget,
-) -> Result<(TaskSpec, Vec<Lease>), Failure> {
+) -> Result<(TaskSpec, Vec<BlobLease>), Failure> {
     let Some(
         first @ Call {
             action, arguments, ..
@@ -104,7 +104,7 @@ pub(crate) fn spec(
 pub(crate) fn output(
     services: &Services,
     call: &Call,
-    archive: &Lease,
+    archive: &BlobLease,
     budget: &StorageBudget,
 ) -> Result<Output, Failure> {
     let unreadable =

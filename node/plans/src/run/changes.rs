@@ -9,7 +9,7 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_home::store::StoreError;
 use mesh30k_plans_core::api::{FileState, FileWrite, FolderUpdate, RunState};
 use mesh30k_plans_core::record::{Event, FileChange, NetChange, PastEffects, RunRecord};
@@ -192,7 +192,7 @@ impl History {
     }
 
     /// Returns the writes that an apply must make, with their bytes. Fails if it cannot make all.
-    fn missing_writes(&self) -> Result<Vec<(FileChange, Lease)>, PlanError> {
+    fn missing_writes(&self) -> Result<Vec<(FileChange, BlobLease)>, PlanError> {
         // Before the first apply, a file that already has the trial's content counts as edited,
         // because it has no backup for an undo to restore.
         let may_have_written = !matches!(self.record.files, FileState::Held | FileState::Undone);
@@ -249,7 +249,7 @@ impl History {
         Ok(edited)
     }
 
-    fn write(&self, change: &FileChange, content: &Lease) -> Result<(), Failure> {
+    fn write(&self, change: &FileChange, content: &BlobLease) -> Result<(), Failure> {
         let mut content = File::open(content.path())?;
         self.folder
             .change(self.run.id, change, change.before, &mut content)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::Arc;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::features::freeze::FreezeRecord;
 use mesh30k_ledger::types::{Hash, Scope};
 use mesh30k_plans_core::value::Value;
@@ -45,7 +45,7 @@ impl Context {
     }
 
     /// Adds the leases of a value's blobs to `leases`. Returns `false` if a blob is missing.
-    pub(super) fn lease(&self, value: &Value, leases: &mut Vec<Lease>) -> bool {
+    pub(super) fn lease(&self, value: &Value, leases: &mut Vec<BlobLease>) -> bool {
         let blobs = &self.services.blobs;
         let me = self.services.mesh.me();
         let mut is_complete = true;
@@ -63,7 +63,7 @@ impl Context {
 
     /// Makes blobs durable. `Blobs::sync` also syncs a blob's directory, so it is called only for
     /// the first blob in each.
-    pub(super) fn sync(&self, leases: &[Lease]) -> Result<(), Failure> {
+    pub(super) fn sync(&self, leases: &[BlobLease]) -> Result<(), Failure> {
         let mut directories = BTreeSet::new();
         let files: BTreeMap<_, _> = leases.iter().map(|lease| (lease.path(), lease)).collect();
         for (path, lease) in files {
@@ -104,7 +104,7 @@ impl Context {
     }
 
     /// Returns a blob with a text as it is, or with any other value as JSON.
-    pub(super) fn content(&self, value: &Value) -> Result<Lease, Failure> {
+    pub(super) fn content(&self, value: &Value) -> Result<BlobLease, Failure> {
         let mut stored = Output::default();
         self.services.lease(stored.blob(&self.services, value)?)
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::features::freeze::FreezeRecord;
 use mesh30k_ledger::types::{Hash, Uftns, visible};
 use mesh30k_plans_core::api::{AnswerRequest, RunState};
@@ -40,9 +40,9 @@ pub(super) struct Driver {
     pub(super) worker: Worker,
     pub(super) record: RunRecord,
     pub(super) interpreter: Interpreter,
-    pub(super) leases: Vec<Lease>,
+    pub(super) leases: Vec<BlobLease>,
     /// The latest content of each file that a trial holds back.
-    held: BTreeMap<String, Lease>,
+    held: BTreeMap<String, BlobLease>,
     pub(super) open: PendingWork,
     pub(super) view: watch::Sender<View>,
     /// Cancelled by the owner.

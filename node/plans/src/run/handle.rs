@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_home::store::StoreError;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::{
@@ -80,7 +80,7 @@ impl Run {
     /// # Errors
     /// Fails if the step has no result, or if the result is a directory or has been evicted from
     /// the blob store.
-    pub async fn output(&self, step: Option<String>) -> Result<Lease, PlanError> {
+    pub async fn output(&self, step: Option<String>) -> Result<BlobLease, PlanError> {
         // After a restart, the results are known once the journal has been replayed.
         drop(self.command(Command::Flush).await);
         let view = self.view.borrow().clone();

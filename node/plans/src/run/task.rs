@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
 use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
@@ -146,7 +146,7 @@ impl Worker {
         &self,
         calls: Vec<Call>,
         deadline: Option<TimeMs>,
-    ) -> Option<(Vec<Call>, TaskSpec, Vec<Lease>)> {
+    ) -> Option<(Vec<Call>, TaskSpec, Vec<BlobLease>)> {
         let context = Arc::clone(&self.context);
         let services = &self.context.services;
         let (calls, verdicts, spec) = blocking(move || {
@@ -425,7 +425,7 @@ fn verdict(
     context: &Context,
     call: &Call,
     result: &PartResult,
-    archive: Result<Lease, TaskError>,
+    archive: Result<BlobLease, TaskError>,
     is_trusted: bool,
 ) -> Verdict {
     let output = archive

@@ -8,7 +8,7 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_plans_core::expression::Expression;
 use mesh30k_plans_core::interpreter::Call;
@@ -40,7 +40,7 @@ struct Write {
 struct PlannedFile {
     change: FileChange,
     /// The bytes to write or to append. In a trial, the whole new content.
-    content: Lease,
+    content: BlobLease,
     /// The old content, which must be backed up for an undo. `None` if no backup is needed.
     original: Option<BlobRef>,
 }
@@ -219,7 +219,7 @@ impl Worker {
         write: &Write,
         changes: &Changes,
         path: String,
-        mut content: Lease,
+        mut content: BlobLease,
     ) -> Result<PlannedFile, Failure> {
         if let Some(other) = changes.obstacle(&path) {
             return Err(Failure::invalid(format!(
@@ -301,7 +301,7 @@ impl Write {
         &self,
         changes: &Changes,
         path: String,
-        content: Lease,
+        content: BlobLease,
     ) -> Result<PlannedFile, Failure> {
         let before = self.folder.content(&path)?;
         let after = if self.is_append {
@@ -325,7 +325,7 @@ impl Write {
         })
     }
 
-    fn new_content(&self, path: &str, content: &Lease) -> Result<Box<dyn Read>, Failure> {
+    fn new_content(&self, path: &str, content: &BlobLease) -> Result<Box<dyn Read>, Failure> {
         let added = File::open(content.path())?;
         let old = if self.is_append {
             self.folder.read(path)?

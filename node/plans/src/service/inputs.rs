@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::Diagnostic;
 use mesh30k_plans_core::expression::Expression;
@@ -34,7 +34,7 @@ pub(super) enum Place<'a> {
 /// The content of a plan's inputs at one time.
 pub(super) struct Snapshot {
     pub(super) inputs: BTreeMap<String, Value>,
-    pub(super) leases: Vec<Lease>,
+    pub(super) leases: Vec<BlobLease>,
     bytes: u64,
 }
 
@@ -154,7 +154,7 @@ impl Snapshot {
         Ok(self.retain(store(services, &file, size)?))
     }
 
-    fn retain(&mut self, lease: Lease) -> BlobRef {
+    fn retain(&mut self, lease: BlobLease) -> BlobRef {
         let blob = lease.blob();
         self.leases.push(lease);
         blob
@@ -163,7 +163,7 @@ impl Snapshot {
 
 /// Stores the first `size` bytes of a file. It is hashed first, so that an unchanged file is not
 /// copied again.
-fn store(services: &Services, mut file: &File, size: u64) -> io::Result<Lease> {
+fn store(services: &Services, mut file: &File, size: u64) -> io::Result<BlobLease> {
     let blobs = &services.blobs;
     let me = services.mesh.me();
     let hash = Hash(

@@ -30,7 +30,7 @@ mod writes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_plans_core::api::{Estimate, Simulation};
@@ -83,7 +83,7 @@ struct Simulator<'a> {
     storage: StorageBudget,
     writes: Writes,
     /// Keeps the results in the blob store.
-    leases: Vec<Lease>,
+    leases: Vec<BlobLease>,
     /// How many more bytes the file actions may make.
     result_bytes_left: u64,
 }

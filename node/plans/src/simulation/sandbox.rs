@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::{Hash, SpanMs};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
@@ -99,8 +99,8 @@ impl Simulator<'_> {
     }
 
     /// Keeps the inputs or outputs of calls in the blob store, and counts them.
-    fn retain(&mut self, leases: Vec<Lease>) {
-        self.storage.count(leases.iter().map(Lease::blob));
+    fn retain(&mut self, leases: Vec<BlobLease>) {
+        self.storage.count(leases.iter().map(BlobLease::blob));
         self.leases.extend(leases);
     }
 
@@ -187,7 +187,7 @@ impl Simulator<'_> {
         }
     }
 
-    fn read(&mut self, index: usize, call: &Call, archive: &Lease) -> Value {
+    fn read(&mut self, index: usize, call: &Call, archive: &BlobLease) -> Value {
         // Unpacking an archive stores its content a second time.
         self.storage.count([archive.blob()]);
         if self.storage.is_spent() {
@@ -261,7 +261,7 @@ impl Simulator<'_> {
         &self,
         calls: &[Call],
         timeout_ms: u64,
-    ) -> Result<Option<Vec<Lease>>, Failure> {
+    ) -> Result<Option<Vec<BlobLease>>, Failure> {
         let mut id = Hash::ZERO;
         getrandom::fill(&mut id.0)
             .map_err(|error| Failure::internal(format!("no random id: {error}")))?;

@@ -215,7 +215,7 @@ impl ConflictHandle {
             return R::decode_answer(&answer).map_err(ConflictError::refused)?;
         }
 
-        let answer = self.mesh.post().ask(node, request).await;
+        let answer = self.mesh.transport().ask(node, request).await;
         answer.map_err(|error| ConflictError::Unanswered {
             node,
             reason: error.to_string(),
@@ -236,6 +236,6 @@ impl ConflictHandle {
     }
 
     pub(super) fn count_drop(&self, why: &'static str) {
-        self.mesh.post().metrics().count_drops(why, 1);
+        self.mesh.transport().metrics().count_drops(why, 1);
     }
 }

@@ -15,7 +15,7 @@ impl ConflictHandle {
         challenge: &Challenge,
     ) -> Result<Vec<SignedChallengeResponse>, ConflictError> {
         let roster = self.mesh.roster();
-        let transport = self.mesh.post();
+        let transport = self.mesh.transport();
         let harness = self.arrival.harness();
 
         let named = challenge

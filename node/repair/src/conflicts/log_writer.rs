@@ -301,7 +301,7 @@ impl LogWriter<'_> {
         let expected = self
             .handle
             .arrival
-            .context_hash(self.handle.mesh.post().context());
+            .context_hash(self.handle.mesh.transport().context());
         quarantined.retain(|(_, agent)| {
             answers
                 .get(agent)

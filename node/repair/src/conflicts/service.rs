@@ -43,7 +43,7 @@ pub fn start(
     tasks: &TaskHandle,
     stop: &CancellationToken,
 ) -> Result<ConflictHandle, AcceptError> {
-    let inbox = mesh.post().control().accept(lanes::CONFLICT)?;
+    let inbox = mesh.transport().control().accept(lanes::CONFLICT)?;
     let handle = ConflictHandle {
         ledger: ledger.clone(),
         groups: groups.clone(),
@@ -82,7 +82,7 @@ async fn every<F: Future<Output = ()>>(period: Duration, work: impl Fn() -> F) {
 
 async fn serve(handle: &ConflictHandle, inbox: &mut Inbox) {
     while let Some(mut inbound) = handle.ledger.recv_from_members(inbox).await {
-        let Some(request) = handle.mesh.post().decode_inbound(&mut inbound) else {
+        let Some(request) = handle.mesh.transport().decode_inbound(&mut inbound) else {
             continue;
         };
 
@@ -113,7 +113,7 @@ async fn serve(handle: &ConflictHandle, inbox: &mut Inbox) {
                         tracing::debug!(node = %from, reason = error.excerpt(), "refused a conflict request");
                         encode(&Err::<(), _>(error))
                     });
-                    handle.mesh.post().reply(reply, answer);
+                    handle.mesh.transport().reply(reply, answer);
                     drop(pass);
                 };
                 spawn("conflict", respond.instrument(span));
@@ -138,7 +138,7 @@ async fn review(handle: &ConflictHandle) {
         watches.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
             let view = mesh.sectors().registry().view(sector);
-            let expected = handle.arrival.context_hash(mesh.post().context());
+            let expected = handle.arrival.context_hash(mesh.transport().context());
             for suspicion in
                 watches
                     .entry(sector)
@@ -185,11 +185,11 @@ async fn follow(handle: &ConflictHandle) {
             journal.warn(ChangeKind::Conflict, Scope::Global, "urgent", reason);
         }
 
-        handle
-            .mesh
-            .post()
-            .metrics()
-            .set_conflicts(counts.open, counts.urgent, counts.quarantined);
+        handle.mesh.transport().metrics().set_conflicts(
+            counts.open,
+            counts.urgent,
+            counts.quarantined,
+        );
         shared_tick::sleep(POLL_INTERVAL).await;
     }
 }

@@ -35,7 +35,7 @@ impl ConflictHandle {
         suspicions.retain(|suspicion| {
             suspicion.is_coherent() && self.is_founded(sector, reporter, suspicion)
         });
-        self.mesh.post().metrics().count_drops(
+        self.mesh.transport().metrics().count_drops(
             "conflict-unfounded",
             (reported_count - suspicions.len()) as u64,
         );
@@ -98,7 +98,7 @@ impl ConflictHandle {
     /// Returns whether `reporter` is in a position to have made this observation.
     fn is_founded(&self, sector: SectorId, reporter: NodeId, suspicion: &Suspicion) -> bool {
         let roster = self.mesh.roster();
-        let transport = self.mesh.post();
+        let transport = self.mesh.transport();
         let Some(agent) = roster
             .agents
             .get(&suspicion.agent)
@@ -170,7 +170,7 @@ impl ConflictHandle {
         host: NodeId,
         challenge: Challenge,
     ) -> Vec<SignedChallengeResponse> {
-        let transport = self.mesh.post();
+        let transport = self.mesh.transport();
         let answer = self.ask(host, challenge.clone()).await;
         if let Err(error) = &answer {
             tracing::debug!(node = %host, reason = error.excerpt(), "a host did not answer a challenge");

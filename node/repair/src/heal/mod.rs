@@ -42,7 +42,7 @@ pub fn start(
     attached: &Attached,
     stop: &CancellationToken,
 ) -> Result<Healer, AcceptError> {
-    let transport = mesh.post();
+    let transport = mesh.transport();
     let folder = data.path().join(REPLICA_DIR);
     let replicator = Replicator {
         ledger: ledger.clone(),

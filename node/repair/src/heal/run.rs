@@ -220,7 +220,7 @@ impl<'a> HealRun<'a> {
     ) -> Result<Vec<HealStep>, RequestError> {
         let mesh = self.mesh;
         let peer = mesh.roster().peer_of(host).ok_or(RequestError::Lost)?;
-        let steps = call(mesh.post().control(), peer, request).await?;
+        let steps = call(mesh.transport().control(), peer, request).await?;
         Ok(sanitise_steps(
             steps,
             self.agents

@@ -93,7 +93,7 @@ async fn version_of(
     peer: &PeerId,
 ) -> Option<String> {
     if node != mesh.me() {
-        mesh.post().ask(node, Ping).await.ok()?;
+        mesh.transport().ask(node, Ping).await.ok()?;
     }
     // A member of a private mesh can answer before its announcement has arrived.
     match release_of(control, peer) {

@@ -9,7 +9,7 @@ use axum::Extension;
 use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -37,12 +37,12 @@ pub(crate) enum OutputResponse {
 pub(crate) struct Download {
     file: File,
     left_bytes: u64,
-    _lease: Lease,
+    _lease: BlobLease,
     _permit: SemaphorePermit<'static>,
 }
 
 impl OutputResponse {
-    pub(crate) async fn open(lease: Lease) -> Result<Self, ApiError> {
+    pub(crate) async fn open(lease: BlobLease) -> Result<Self, ApiError> {
         let permit = DOWNLOADS.try_acquire().map_err(|_| {
             ApiError::unavailable(format!(
                 "the node is already sending its limit of {DOWNLOADS_MAX} outputs; retry later"

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mesh30k_blobs::{Blobs, Lease};
+use mesh30k_blobs::{BlobLease, Blobs};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::order::INLINE_BYTES_MAX;
 use mesh30k_types::blob::BlobRef;
@@ -14,7 +14,7 @@ use crate::services::blocking;
 #[derive(Clone, Debug)]
 pub(crate) enum Archive {
     Small(Vec<u8>),
-    Large(Lease),
+    Large(BlobLease),
 }
 
 impl Archive {
@@ -34,7 +34,7 @@ impl Archive {
     }
 
     /// Returns the archive in a blob.
-    pub(crate) async fn of_blob(lease: Lease) -> Result<Self, Failure> {
+    pub(crate) async fn of_blob(lease: BlobLease) -> Result<Self, Failure> {
         if lease.blob().size > INLINE_BYTES_MAX {
             return Ok(Self::Large(lease));
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Arc;
 
-use mesh30k_blobs::{BlobError, Blobs, Lease};
+use mesh30k_blobs::{BlobError, BlobLease, Blobs};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::{Checkpointing, Snapshot, SnapshotEntry, SnapshotNews, Staging};
 use mesh30k_types::blob::{Tree, TreeEntry};
@@ -20,7 +20,7 @@ use crate::services::{Services, blocking};
 #[derive(Clone, Debug)]
 pub(crate) struct HeldCheckpoint {
     pub(crate) checkpoint: Checkpoint,
-    pub(crate) leases: Arc<[Lease]>,
+    pub(crate) leases: Arc<[BlobLease]>,
 }
 
 /// What a host has to tell a requester about the checkpoints of one run.
@@ -42,7 +42,7 @@ pub(super) struct Importer {
     /// The progress of the checkpoint from which the run has started.
     resumed_ms: u64,
     /// The blob of each staged copy that was imported.
-    imported: BTreeMap<u64, Lease>,
+    imported: BTreeMap<u64, BlobLease>,
 }
 
 /// Returns the reason for a stop that this host's owner or a restart has caused.
@@ -163,7 +163,7 @@ impl Importer {
         })
     }
 
-    fn import_copy(&mut self, copy: u64) -> Result<Lease, BlobError> {
+    fn import_copy(&mut self, copy: u64) -> Result<BlobLease, BlobError> {
         if let Some(lease) = self.imported.get(&copy) {
             return Ok(lease.clone());
         }

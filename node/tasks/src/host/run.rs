@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mesh30k_blobs::{Lease, Ticket};
+use mesh30k_blobs::{BlobLease, Ticket};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_runtime::supervise::spawn;
@@ -265,7 +265,7 @@ impl Host {
         &self,
         run: &HostRun,
         inputs: Vec<Vec<u8>>,
-    ) -> Result<Vec<Lease>, Failure> {
+    ) -> Result<Vec<BlobLease>, Failure> {
         let blobs = &self.services.blobs;
         let requester = run.key.requester;
         let stored = inputs

@@ -11,7 +11,7 @@ use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
 use std::sync::Arc;
 
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
-use mesh30k_blobs::{Lease, Protection};
+use mesh30k_blobs::{BlobLease, Protection};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::record::{Event, Inherited, Submission, TaskRecord};
 use mesh30k_tasks_core::spec::inheritance::{WrittenFiles, merge};
@@ -44,8 +44,8 @@ pub(super) struct Dependency {
 
 /// The files that a task passes on.
 struct Unpacked {
-    listing: Lease,
-    _files: Vec<Lease>,
+    listing: BlobLease,
+    _files: Vec<BlobLease>,
     warnings: Vec<String>,
 }
 
@@ -181,7 +181,7 @@ async fn inherit(
         if let Payer::Token(token) = task.submission().submitter.payer() {
             context
                 .uploads
-                .admit(token, &leases.iter().map(Lease::blob).collect())?;
+                .admit(token, &leases.iter().map(BlobLease::blob).collect())?;
         }
         blobs.sync_all(&leases)?;
         Ok((

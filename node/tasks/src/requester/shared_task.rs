@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mesh30k_backoff::Backoff;
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_home::tokens::TokenId;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_payments::payment::waiting_reason;
@@ -30,7 +30,7 @@ pub(super) struct SharedTask {
 
 impl SharedTask {
     /// Gives a part its result.
-    pub(super) fn finish(&self, part: u32, result: PartResult, output: Lease, is_free: bool) {
+    pub(super) fn finish(&self, part: u32, result: PartResult, output: BlobLease, is_free: bool) {
         self.remember(part, &result);
         self.keep_output(part, output);
         let run = result.run;
@@ -54,7 +54,7 @@ impl SharedTask {
 
     /// Protects an output from eviction until a client reads it, and counts it against the storage
     /// of its token.
-    pub(super) fn keep_output(&self, part: u32, output: Lease) {
+    pub(super) fn keep_output(&self, part: u32, output: BlobLease) {
         if let Payer::Token(token) = self.task.submission().submitter.payer() {
             self.context.uploads.count_output(token, output.blob());
         }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_agents::takes_no_jobs;
-use mesh30k_blobs::{BlobError, Blobs, DistinctLeases, Lease};
+use mesh30k_blobs::{BlobError, BlobLease, Blobs, DistinctLeases};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -265,7 +265,7 @@ fn find_listing(
 pub(super) async fn store_inputs(
     context: &Context,
     inputs: Arc<[Vec<u8>]>,
-) -> Result<Vec<Lease>, TaskError> {
+) -> Result<Vec<BlobLease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
     let stored = blocking(move || {
@@ -301,7 +301,7 @@ pub(super) async fn lease_inputs(
     context: &Context,
     spec: &TaskSpec,
     submitter: Caller,
-) -> Result<Vec<Lease>, TaskError> {
+) -> Result<Vec<BlobLease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
     let (module, files, trees) = inputs_of(spec);
@@ -315,8 +315,8 @@ pub(super) async fn lease_inputs(
 /// accepted task.
 pub(super) async fn sync_inputs(
     context: &Context,
-    inputs: Vec<Lease>,
-) -> Result<Vec<Lease>, TaskError> {
+    inputs: Vec<BlobLease>,
+) -> Result<Vec<BlobLease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let synced = blocking(move || blobs.sync_all(&inputs).map(|()| inputs)).await;
     synced.map_err(|error| {
@@ -332,7 +332,7 @@ pub(super) async fn sync_inputs(
 pub(super) async fn lease_remaining_inputs(
     context: &Context,
     submission: &Submission,
-) -> Vec<Lease> {
+) -> Vec<BlobLease> {
     let spec = &submission.spec;
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
@@ -387,7 +387,7 @@ fn lease_inputs_now(
     module: Option<BlobRef>,
     files: BTreeSet<BlobRef>,
     trees: BTreeSet<BlobRef>,
-) -> Result<Vec<Lease>, TaskError> {
+) -> Result<Vec<BlobLease>, TaskError> {
     let missing = |error: BlobError| {
         TaskError::NotFound(format!("an input of the task is not on this node: {error}"))
     };

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::tasks::{ProofRow, RetryRequest};
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
@@ -151,7 +151,7 @@ impl Task {
     /// # Errors
     /// Fails if the part does not exist, has ended without a result, or the result has been
     /// evicted.
-    pub async fn output(&self, part: u32) -> Result<Lease, TaskError> {
+    pub async fn output(&self, part: u32) -> Result<BlobLease, TaskError> {
         let output = self.peek_output(part).await;
         self.acknowledge(part);
         output
@@ -180,7 +180,7 @@ impl Task {
     ///
     /// # Errors
     /// Fails like [`Self::output`].
-    pub async fn peek_output(&self, part: u32) -> Result<Lease, TaskError> {
+    pub async fn peek_output(&self, part: u32) -> Result<BlobLease, TaskError> {
         let task = &self.0.task;
         let services = &self.0.context.services;
         let output =
@@ -350,7 +350,7 @@ impl Task {
     }
 
     /// Leases the inherited files. They are the submitter's own, although it has not uploaded them.
-    async fn lease_inherited(&self) -> Result<Vec<Lease>, TaskError> {
+    async fn lease_inherited(&self) -> Result<Vec<BlobLease>, TaskError> {
         let Some(tree) = self.0.task.inherited_tree() else {
             return Ok(Vec::new());
         };

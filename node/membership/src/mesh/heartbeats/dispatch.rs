@@ -238,8 +238,12 @@ impl Dispatcher {
             }
             ControlMessage::ProbeHost { host } => {
                 return self.reply_later(pending, async move {
-                    let probe =
-                        failure_detector::witness(sectors.post(), sectors.health(), asker, host);
+                    let probe = failure_detector::witness(
+                        sectors.transport(),
+                        sectors.health(),
+                        asker,
+                        host,
+                    );
                     ProbeHost::answer(&probe.await)
                 });
             }

@@ -311,10 +311,17 @@ async fn ordinary_node_rejects_forged_lease_and_quarantine() {
     let real = liar.leases().lease_of(CLUSTER).unwrap();
     let false_lead = NodeId(99);
     let fencing = FencingToken::new(real.fencing.term, u64::MAX);
-    let until_then = liar.post().now().plus_us(50_000_000);
+    let until_then = liar.transport().now().plus_us(50_000_000);
     let quarantine = Quarantine {
         since: fencing,
-        agents: liar.post().roster().load().agents.keys().copied().collect(),
+        agents: liar
+            .transport()
+            .roster()
+            .load()
+            .agents
+            .keys()
+            .copied()
+            .collect(),
     };
     liar.registry().forge(
         Lease {
@@ -328,7 +335,7 @@ async fn ordinary_node_rejects_forged_lease_and_quarantine() {
 
     // The node polls its first hub first.
     let mut hubs = [1, 2, 3];
-    hubs.sort_by_key(|hub| NodeId(*hub) != liar.post().me());
+    hubs.sort_by_key(|hub| NodeId(*hub) != liar.transport().me());
     ordinary.set_hubs(&hubs);
     let sectors = ordinary.handle().sectors();
     until("the feed names the real lead", patience, || {
@@ -364,7 +371,7 @@ async fn ordinary_node_leaves_a_hub_that_hides_a_quarantine() {
     for voter in nodes
         .iter()
         .map(|node| node.handle().sectors())
-        .filter(|voter| voter.post().me() != hider)
+        .filter(|voter| voter.transport().me() != hider)
     {
         let lease = voter.leases().lease_of(CLUSTER).unwrap();
         let since = FencingToken::new(lease.fencing.term, u64::MAX);
@@ -373,7 +380,7 @@ async fn ordinary_node_leaves_a_hub_that_hides_a_quarantine() {
             Quarantine {
                 since,
                 agents: voter
-                    .post()
+                    .transport()
                     .roster()
                     .load()
                     .agents
@@ -420,7 +427,7 @@ async fn plan_waits_for_failover_despite_reconnected_hosts() {
     until(
         "the crashed coordinator is disconnected",
         Duration::from_secs(15),
-        || !asker.post().reaches(dead),
+        || !asker.transport().reaches(dead),
     )
     .await;
     for host in 1..=HOSTS {
@@ -568,8 +575,8 @@ async fn gossiped_freeze_applies_while_ledger_reads_hang() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_version_messages_are_rate_limited() {
     let nodes = World::new(5, HOSTS).start().await;
-    let asker = nodes[4].handle().post().control();
-    let asked = nodes[0].handle().post().control().local_peer_id();
+    let asker = nodes[4].handle().transport().control();
+    let asked = nodes[0].handle().transport().control().local_peer_id();
     until("the two are connected", Duration::from_secs(60), || {
         asker.is_connected(&asked)
     })

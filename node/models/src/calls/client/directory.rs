@@ -363,7 +363,13 @@ impl Directory {
     }
 
     async fn describe_quickly(&self, host: NodeId) -> Vec<Description> {
-        let limit = ROUTING_TIME + self.context.services.mesh.post().round_trip_timeout(host);
+        let limit = ROUTING_TIME
+            + self
+                .context
+                .services
+                .mesh
+                .transport()
+                .round_trip_timeout(host);
         tokio::time::timeout(limit, self.describe(host))
             .await
             .unwrap_or_default()

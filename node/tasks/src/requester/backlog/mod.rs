@@ -9,7 +9,7 @@ mod service;
 
 use std::sync::Arc;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_home::tokens::TokenId;
 use mesh30k_tasks_core::backlog::{Class, Occupancy, ProbationHandle, QueueFull, Turn, Weight};
 use mesh30k_tasks_core::record::Submission;
@@ -49,7 +49,7 @@ enum Command {
 /// Counts an unsettled task towards the limits of the queue, until it is dropped.
 pub(super) struct Admission {
     /// Keeps the task's inputs in the blob store.
-    pub(super) inputs: Vec<Lease>,
+    pub(super) inputs: Vec<BlobLease>,
     weight: Weight,
     backlog: BacklogHandle,
 }
@@ -90,7 +90,7 @@ impl BacklogHandle {
     pub(super) fn admit(
         &self,
         submission: &Submission,
-        inputs: Vec<Lease>,
+        inputs: Vec<BlobLease>,
     ) -> Result<Admission, QueueFull> {
         let weight = Weight::of(submission, size_of_val(inputs.as_slice()));
         let mut occupancy = self.occupancy();
@@ -109,7 +109,7 @@ impl BacklogHandle {
     }
 
     /// Admits a task that was accepted before a restart, whatever the limits.
-    pub(super) fn readmit(&self, submission: &Submission, inputs: Vec<Lease>) -> Admission {
+    pub(super) fn readmit(&self, submission: &Submission, inputs: Vec<BlobLease>) -> Admission {
         let weight = Weight::of(submission, size_of_val(inputs.as_slice()));
         self.occupancy().add(weight);
         Admission {
@@ -165,7 +165,7 @@ impl BacklogHandle {
 
 impl Admission {
     /// Keeps more inputs, unless their leases exceed the memory of the queue.
-    pub(super) fn add_inputs(&mut self, inputs: Vec<Lease>) -> Result<(), QueueFull> {
+    pub(super) fn add_inputs(&mut self, inputs: Vec<BlobLease>) -> Result<(), QueueFull> {
         let bytes = self
             .weight
             .bytes

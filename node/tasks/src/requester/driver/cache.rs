@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_tasks_core::record::{Event, Submission};
 use mesh30k_tasks_core::spec::Program;
@@ -25,7 +25,7 @@ const UNCHECKED_FILES: &str = "results come from the cache, which notices change
 pub(crate) struct Hit {
     part: u32,
     result: PartResult,
-    output: Lease,
+    output: BlobLease,
     host: NodeId,
     /// When the task that computed it was submitted.
     at: TimeMs,

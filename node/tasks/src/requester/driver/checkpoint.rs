@@ -1,7 +1,7 @@
 //! Copies the checkpoints of a run off its host. A checkpoint is recorded only when all of its
 //! files are on this node's disk.
 
-use mesh30k_blobs::{BlobError, Lease, Ticket};
+use mesh30k_blobs::{BlobError, BlobLease, Ticket};
 use mesh30k_tasks_core::driver::AttemptSpec;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_wire::{CheckpointOffer, CheckpointRequest};
@@ -43,7 +43,7 @@ impl SharedTask {
     pub(super) async fn copy_checkpoint(
         &self,
         spec: &AttemptSpec,
-        fetched: &Mutex<Vec<Lease>>,
+        fetched: &Mutex<Vec<BlobLease>>,
     ) -> Result<Option<Failure>, Failure> {
         let offer = self.ask_for_checkpoint(spec).await?;
         let newer = offer.latest.filter(|(checkpoint, _)| {
@@ -67,7 +67,7 @@ impl SharedTask {
         spec: &AttemptSpec,
         checkpoint: Checkpoint,
         ticket: &Ticket,
-        fetched: &Mutex<Vec<Lease>>,
+        fetched: &Mutex<Vec<BlobLease>>,
     ) -> Result<(), Failure> {
         let Self { context, task } = self.clone();
         let host = spec.host();
@@ -89,7 +89,7 @@ impl SharedTask {
         let fetched = fetched.lock().clone();
         let blobs = context.services.blobs.clone();
         let stored = blocking(move || {
-            let own = |lease: &Lease| match blobs.get(me, &lease.blob()) {
+            let own = |lease: &BlobLease| match blobs.get(me, &lease.blob()) {
                 Some(own) => Ok(own),
                 None => adopt(&blobs, me, lease),
             };

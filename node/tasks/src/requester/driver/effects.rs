@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::future::{AbortHandle, BoxFuture, FutureExt as _, abortable};
 use futures::stream::FuturesUnordered;
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
@@ -29,7 +29,7 @@ use crate::requester::shared_task::SharedTask;
 use crate::requester::survey::Survey;
 use crate::services::{blocking, now};
 
-pub(super) type Completion = driver::Completion<RunInputs, Lease>;
+pub(super) type Completion = driver::Completion<RunInputs, BlobLease>;
 
 /// Something that the driver was waiting for.
 pub(super) enum Step {
@@ -87,7 +87,7 @@ impl<'a> NodeEffects<'a> {
 impl Effects for NodeEffects<'_> {
     type Inputs = RunInputs;
     type Source = DeliveredOutput;
-    type Output = Lease;
+    type Output = BlobLease;
 
     fn now(&self) -> TimeMs {
         monotonic()
@@ -142,7 +142,7 @@ impl Effects for NodeEffects<'_> {
         self.shared.task.mark_refused(part, failure);
     }
 
-    fn finish(&mut self, part: u32, result: PartResult, output: &Lease, is_free: bool) {
+    fn finish(&mut self, part: u32, result: PartResult, output: &BlobLease, is_free: bool) {
         self.shared.finish(part, result, output.clone(), is_free);
     }
 
@@ -153,7 +153,7 @@ impl Effects for NodeEffects<'_> {
         });
     }
 
-    fn sync_results(&mut self, mut outputs: Vec<Lease>) {
+    fn sync_results(&mut self, mut outputs: Vec<BlobLease>) {
         outputs.sort_by_key(|output| output.blob().hash);
         outputs.dedup_by_key(|output| output.blob().hash);
         self.start(async move |SharedTask { context, task }| {
@@ -245,7 +245,7 @@ impl Effects for NodeEffects<'_> {
         spec: &AttemptSpec,
         code: u8,
         stderr: &str,
-    ) -> Result<Stored<Lease>, Failure> {
+    ) -> Result<Stored<BlobLease>, Failure> {
         self.shared.store_failure(spec, code, stderr)
     }
 

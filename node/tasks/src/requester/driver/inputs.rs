@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_agents::check_delegate;
-use mesh30k_blobs::{BlobError, Lease};
+use mesh30k_blobs::{BlobError, BlobLease};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_tasks_core::driver::{AttemptError, AttemptSpec};
 use mesh30k_tasks_core::order::{INLINE_BYTES_MAX, KEEP_MS, Work};
@@ -28,9 +28,9 @@ pub(crate) struct RunInputs {
     pub(crate) blobs: Inputs,
     /// The blobs of the last checkpoint, as they came from the host. The next copy fetches only the
     /// others.
-    pub(super) fetched_checkpoint: Arc<Mutex<Vec<Lease>>>,
+    pub(super) fetched_checkpoint: Arc<Mutex<Vec<BlobLease>>>,
     /// The checkpoint from which the run continues.
-    _resumed: Vec<Lease>,
+    _resumed: Vec<BlobLease>,
     /// The contents of the small inputs, until the order takes them.
     inline: Vec<Vec<u8>>,
     origin: Origin,
@@ -129,7 +129,7 @@ impl SharedTask {
 
     /// Leases the checkpoint from which a new run continues. If that is lost, the part is placed
     /// again without it.
-    async fn lease_resumed(&self, spec: &AttemptSpec) -> Result<Vec<Lease>, Failure> {
+    async fn lease_resumed(&self, spec: &AttemptSpec) -> Result<Vec<BlobLease>, Failure> {
         let Some(resume) = spec.resume else {
             return Ok(Vec::new());
         };

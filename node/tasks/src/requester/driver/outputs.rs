@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mesh30k_agents_core::OUTPUT_BYTES_MAX;
 use mesh30k_api::work::STDERR_BYTES_MAX;
-use mesh30k_blobs::{BlobError, Blobs, Lease};
+use mesh30k_blobs::{BlobError, BlobLease, Blobs};
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, NodeId, Uftns, plain_line};
@@ -40,7 +40,7 @@ impl SharedTask {
         &self,
         spec: &AttemptSpec,
         source: DeliveredOutput,
-    ) -> Result<Stored<Lease>, FetchError> {
+    ) -> Result<Stored<BlobLease>, FetchError> {
         let bytes_max = match &spec.work {
             Work::Job(job) => archive_bytes_max(&job.limits),
             Work::Call(_) => ANSWER_BYTES_MAX,
@@ -75,7 +75,7 @@ impl SharedTask {
         spec: &AttemptSpec,
         code: u8,
         stderr: &str,
-    ) -> Result<Stored<Lease>, Failure> {
+    ) -> Result<Stored<BlobLease>, Failure> {
         let services = &self.context.services;
         let exit = Exit::Code(code.max(1));
         let stderr = format!("{}\n", stderr.trim_end());
@@ -120,7 +120,7 @@ impl SharedTask {
         spec: &AttemptSpec,
         inputs: &Inputs,
         receipt: &TaskReceipt,
-    ) -> Result<Stored<Lease>, AttemptError> {
+    ) -> Result<Stored<BlobLease>, AttemptError> {
         let context = &self.context;
         let report = &receipt.report;
         let Work::Job(job) = &spec.work else {
@@ -204,7 +204,7 @@ impl SharedTask {
         AttemptError::Lie
     }
 
-    async fn store(&self, host: NodeId, output: &DeliveredOutput) -> Result<Lease, Failure> {
+    async fn store(&self, host: NodeId, output: &DeliveredOutput) -> Result<BlobLease, Failure> {
         let services = &self.context.services;
         let blobs = services.blobs.clone();
         let me = services.me();
@@ -238,7 +238,7 @@ impl SharedTask {
     }
 
     /// Describes a stored output, and puts the end of its stderr into the timeline if it has failed.
-    async fn stored(&self, spec: &AttemptSpec, output: Lease, exit: Exit) -> Stored<Lease> {
+    async fn stored(&self, spec: &AttemptSpec, output: BlobLease, exit: Exit) -> Stored<BlobLease> {
         if !matches!(exit, Exit::Code(0) | Exit::Stopped) {
             let path = output.path().to_owned();
             let tail = blocking(move || read_stderr_tail(&path)).await;
@@ -265,7 +265,11 @@ impl SharedTask {
 }
 
 /// Makes a blob that was fetched from a host this node's own.
-pub(super) fn adopt(blobs: &Blobs, me: NodeId, fetched: &Lease) -> Result<Lease, BlobError> {
+pub(super) fn adopt(
+    blobs: &Blobs,
+    me: NodeId,
+    fetched: &BlobLease,
+) -> Result<BlobLease, BlobError> {
     let file = blobs.temp_link(fetched.path())?;
     blobs.import(me, file.path())
 }

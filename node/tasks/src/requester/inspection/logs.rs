@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{LogChunk, LogSource, PartTails, StoppedLog, StoppedLogs, StreamTail};
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::TAIL_BYTES_MAX;
 use mesh30k_tasks_core::order::RunId;
@@ -158,7 +158,7 @@ impl Task {
     }
 
     /// Returns the output of a part's failed first attempt, unless it has been evicted.
-    fn doubted_output(&self, part: u32) -> Option<Lease> {
+    fn doubted_output(&self, part: u32) -> Option<BlobLease> {
         let output = self.0.task.record().doubted_result(part)?.output;
         let services = &self.0.context.services;
         services.blobs.get(services.me(), &output)

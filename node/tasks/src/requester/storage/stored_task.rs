@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use mesh30k_agents_core::CallChain;
-use mesh30k_blobs::{Lease, Protection};
+use mesh30k_blobs::{BlobLease, Protection};
 use mesh30k_home::store::{Batch, Store, StoreError};
 use mesh30k_home::tokens::{TokenError, Tokens};
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
@@ -57,7 +57,7 @@ pub(crate) struct StoredTask {
     synced: tokio::sync::Mutex<u64>,
     last_sync_ms: AtomicU64,
     /// The outputs that no client has read yet, by part. The leases protect them from eviction.
-    outputs: Mutex<BTreeMap<u32, Lease>>,
+    outputs: Mutex<BTreeMap<u32, BlobLease>>,
     /// Protects the checkpoints of each part from eviction, by the hashes of their trees.
     checkpoints: Mutex<BTreeMap<u32, BTreeMap<Hash, Protection>>>,
     /// For an at-most-once task, the parts that were sent and not refused. The timeline may be too
@@ -196,7 +196,7 @@ impl StoredTask {
         *self.live_runs.lock() = Arc::new(runs);
     }
 
-    pub(crate) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
+    pub(crate) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, BlobLease>> {
         self.outputs.lock()
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::BlobLease;
 use mesh30k_home::tokens::{TokenError, TokenId, Tokens};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_tasks_core::record::Submission;
@@ -102,14 +102,14 @@ pub(crate) async fn lease_own_inputs(
     context: &Context,
     submitter: Caller,
     spec: &TaskSpec,
-    inline: &[Lease],
-) -> Result<Vec<Lease>, TaskError> {
+    inline: &[BlobLease],
+) -> Result<Vec<BlobLease>, TaskError> {
     if submitter.has_owner_rights() {
         return lease_inputs(context, spec, submitter).await;
     }
 
     let token = uploader(submitter);
-    let inline: BTreeSet<BlobRef> = inline.iter().map(Lease::blob).collect();
+    let inline: BTreeSet<BlobRef> = inline.iter().map(BlobLease::blob).collect();
     let is_own = |blob: &BlobRef| inline.contains(blob) || context.uploads.owns(token, blob);
     // Use the same error, without a hash, for a missing blob and for someone else's. Otherwise it
     // would reveal which files other people have.
@@ -130,7 +130,7 @@ pub(crate) async fn lease_own_inputs(
     };
 
     // The token's own listing may still name another person's file.
-    let inputs: BTreeSet<BlobRef> = leases.iter().map(Lease::blob).collect();
+    let inputs: BTreeSet<BlobRef> = leases.iter().map(BlobLease::blob).collect();
     if !inputs.iter().all(is_own) {
         return Err(not_uploaded());
     }

@@ -13,7 +13,7 @@ use mesh30k_types::time::MeshTimeUs;
 
 use self::plan::NATIVE_PATIENCE_MS;
 pub use self::plan::{OnSilence, Pace, Patience, Plan};
-use self::run::{Contact, Run, RunIntent, State};
+use self::run::{Contact, RemoteRun, RunIntent, State};
 pub use self::run::{Outcome, Phase, View};
 use super::protocol::{
     Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Epoch, Session, StartTimes,
@@ -128,7 +128,7 @@ pub struct Link<D> {
     sequence: u64,
     epoch: Option<Epoch>,
     cursor: Option<Cursor>,
-    runs: BTreeMap<RunId, Run<D>>,
+    runs: BTreeMap<RunId, RemoteRun<D>>,
     /// The next command to send for each run. A released or detached run has an entry here, but
     /// none in `runs`.
     outbox: BTreeMap<RunId, Command<()>>,
@@ -199,13 +199,17 @@ impl<D: Clone> Link<D> {
 
     /// Orders a run. If the host has one with this id, that continues.
     pub fn order(&mut self, id: RunId, plan: Plan, now: TimeMs) {
-        self.add(id, Run::new(plan, State::Ordering, now), Command::Order(()));
+        self.add(
+            id,
+            RemoteRun::new(plan, State::Ordering, now),
+            Command::Order(()),
+        );
     }
 
     /// Follows a run that was ordered `age_ms` ago, before a restart. It fails if the host does not
     /// have it.
     pub fn resume(&mut self, id: RunId, plan: Plan, age_ms: u64, now: TimeMs) {
-        let mut run = Run::new(plan, State::Accepted, now);
+        let mut run = RemoteRun::new(plan, State::Accepted, now);
         // Until the host reports the run, assume that it has been running since it was ordered.
         run.ran = Some((age_ms, now));
         if !plan.patience.is_repeatable {
@@ -283,7 +287,7 @@ impl<D: Clone> Link<D> {
             return Some((Request::Commands(self.next_batch()), TIMEOUT_MS));
         }
 
-        if !self.watch.is_ready(now) || self.runs.values().all(Run::is_over) {
+        if !self.watch.is_ready(now) || self.runs.values().all(RemoteRun::is_over) {
             return None;
         }
 
@@ -436,7 +440,7 @@ impl<D: Clone> Link<D> {
         self.start_times.clear();
     }
 
-    fn add(&mut self, id: RunId, run: Run<D>, command: Command<()>) {
+    fn add(&mut self, id: RunId, run: RemoteRun<D>, command: Command<()>) {
         self.runs.insert(id, run);
         // This replaces a release that was not sent yet, so a paid run that was given up in a
         // silence is found again.
@@ -607,7 +611,7 @@ impl<D: Clone> Link<D> {
         }
     }
 
-    fn excuse(&mut self, is_excused: impl Fn(&Run<D>) -> bool, now: TimeMs) {
+    fn excuse(&mut self, is_excused: impl Fn(&RemoteRun<D>) -> bool, now: TimeMs) {
         for run in self
             .runs
             .values_mut()

@@ -91,7 +91,7 @@ pub(super) enum RunIntent {
 
 /// One run of a link.
 #[derive(Debug)]
-pub(super) struct Run<D> {
+pub(super) struct RemoteRun<D> {
     pub(super) plan: Plan,
     pub(super) state: State<D>,
     pub(super) contact: Contact,
@@ -133,7 +133,7 @@ impl Phase {
     }
 }
 
-impl<D> Run<D> {
+impl<D> RemoteRun<D> {
     pub(super) const fn new(plan: Plan, state: State<D>, now: TimeMs) -> Self {
         Self {
             plan,
