@@ -100,7 +100,7 @@ pub(super) fn change(
     let next = if run.state == RunState::Paused {
         "resume"
     } else {
-        "watch"
+        "wait"
     };
     out.hint(format_args!("Next: mesh30k plan {next} {}", id.short()));
     Ok(out)
