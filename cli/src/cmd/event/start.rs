@@ -80,8 +80,9 @@ pub(super) fn run(
     order: &EventRequest,
     until: Until,
 ) -> Result<Output> {
-    let started = events::start(wallet, order)?;
+    // Listen for Ctrl-C first. Otherwise it could end this process and leave the event running.
     let waiter = Waiter::new(wallet.client())?;
+    let started = events::start(wallet, order)?;
     if order.strategy != Strategy::AtOnce {
         note(announcement(&started));
     }
