@@ -32,6 +32,8 @@ const CAUSE: &str = "this node was restored or has lost a file, and does not vot
 
 #[derive(Debug, thiserror::Error)]
 enum LiftError {
+    #[error("this node is no longer the only validator")]
+    NotOnlyValidator,
     #[error(transparent)]
     Key(#[from] IdentityError),
     #[error(transparent)]
@@ -279,9 +281,7 @@ async fn start_round(
     height: Height,
 ) -> Result<(), LiftError> {
     let store = ledger.reader().store();
-    let Some(me) = only_seat(ledger, store)? else {
-        return Ok(());
-    };
+    let me = only_seat(ledger, store)?.ok_or(LiftError::NotOnlyValidator)?;
     let round = query::tip(store)?.round;
     // A round cannot end before its first block. No node has a block of this round, so lift the
     // fence without starting a new one.
