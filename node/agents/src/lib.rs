@@ -16,11 +16,11 @@
 //!
 //! # Data flow of one call
 //! 1. A task or a model call queues the job with [`Attached::offer`], and gets a [`Pending`]
-//! result.
+//!    result.
 //! 2. The program leases the job with [`Attached::next`], and renews the lease while it works.
 //! 3. The program completes the job with [`Attached::finish`].
 //! 4. [`Attached::check`] runs the output checks. An owner's checks apply to every result, and open
-//! the agent's breaker.
+//!    the agent's breaker.
 //!
 //! # Invariants
 //! - Registrations survive a node restart.

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::batch::{Batch, Table};
 use super::error::StoreError;
-use super::store::{Scan, Store, successor};
+use super::handle::{Scan, Store, successor};
 
 const NUMBER_BYTES: usize = size_of::<u64>();
 

@@ -21,14 +21,14 @@
 mod batch;
 mod database;
 mod error;
+mod handle;
 mod log;
 mod repair;
-mod store;
 #[cfg(test)]
 mod tests;
 
 pub use batch::{Batch, Table};
 pub use database::{DIR, Epoch, MARK_FILE};
 pub use error::{Damage, StoreError};
+pub use handle::Store;
 pub use log::{Log, LogReader};
-pub use store::Store;

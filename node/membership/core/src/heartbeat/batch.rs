@@ -209,7 +209,7 @@ impl AgentReport {
                 i.processing_p50_us,
                 i.processing_p95_us,
             ),
-            ("reliability_ppm", reliability_ppm, PPM as u64),
+            ("reliability_ppm", reliability_ppm, u64::from(PPM)),
         ];
 
         for (field, value, limit) in bounds {
