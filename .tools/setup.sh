@@ -87,6 +87,7 @@ if ((level >= extended)); then
 fi
 if ((level >= soak)); then
     [ -x /usr/sbin/sshd ] || lacks "sshd (to run as a job, and to compare --together with ssh)" openssh-server
+    [ -e /usr/lib/python3.11/test/test_concurrent_futures.py ] || lacks "CPython's tests (to run with our executor)" libpython3.11-testsuite
     has etcd || lacks "etcd (to compare the latency of writes)" etcd-server
     has mpicc || lacks "Open MPI (to run with --nodes)" libopenmpi-dev
     has socat || lacks "socat (as Open MPI's remote shell)" socat

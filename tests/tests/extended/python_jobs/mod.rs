@@ -152,7 +152,10 @@ fn pytest(packages: &str, file: &str) {
     let user = Member::new("ana");
     succeeds(install(&user, packages));
     let lan = Lan::start(user);
-    let arguments = format!("-m pytest -p no:cacheprovider --basetemp pytest '{TESTS_DIR}/{file}'");
+
+    // pytest's own tracebacks parse the source, which can crash Python 3.11.7 beside other threads.
+    let options = "--tb=native -p no:cacheprovider --basetemp pytest";
+    let arguments = format!("-m pytest {options} '{TESTS_DIR}/{file}'");
     succeeds(python(&lan.founder, "pytest", "ben,cleo", &arguments));
 }
 
