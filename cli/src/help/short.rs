@@ -9,7 +9,7 @@ use super::uses_option;
 const COMMON_OPTIONS: &[(&str, &str)] = &[
     (
         "run",
-        "project mount out each array cpus memory gpus host detach",
+        "project mount out each array cpus memory gpus remote detach",
     ),
     ("task retry", "failed out cpus memory time detach"),
     ("plan run", "arg trial cron yes detach"),
@@ -22,10 +22,10 @@ const COMMON_OPTIONS: &[(&str, &str)] = &[
     ("event cascade", "to in min dry-run key"),
     ("event ask", "to sample sector key"),
     ("init", "name background native-jobs dir set"),
-    ("join", "name background native-jobs dir set"),
+    ("join", "name background native-jobs validator dir set"),
     ("node token add", "jobs member storage spend"),
     ("market offer", "name title price royalty key dry-run"),
-    ("network launch", "address parameter background dir"),
+    ("network launch", "address parameter background dir set"),
     ("network init", "threshold parameter out expires"),
 ];
 
@@ -116,7 +116,8 @@ mod tests {
             assert!(help.lines().count() <= SCREEN_LINES, "{help}");
             let required = command.get_arguments().filter(|arg| arg.is_required_set());
             for long in required.filter_map(Arg::get_long) {
-                assert!(help.contains(&format!("  --{long}")), "{help}");
+                let (_, options) = help.split_once("Options:").unwrap();
+                assert!(options.contains(&format!(" --{long}")), "{help}");
             }
         }
     }

@@ -154,8 +154,8 @@ pub(super) fn take(
             Err(failure) => {
                 snapshot.lifetime = Some(LIFETIME_WITHOUT_INDEX);
                 snapshot.notices.push(format!(
-                    "warning: all packages are sent from this machine, because PyPI cannot be \
-                     asked for them: {}",
+                    "warning: all packages are sent from this machine, because PyPI could not \
+                     be asked for them within the last hour: {}",
                     failure.detail
                 ));
             }
