@@ -217,6 +217,10 @@ const MECHANISMS: &[Mechanism] = &[
                 "tells whether the user sends their home directory",
             ),
             (
+                "cli/src/cmd/task/environment/snapshot.rs",
+                "tells whether the user has asked to send a file of their own",
+            ),
+            (
                 "node/client/src/blobs/directory.rs",
                 "classifies the links in the user's own directory",
             ),

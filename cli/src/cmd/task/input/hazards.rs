@@ -93,7 +93,7 @@ pub(super) fn is_code(arg: &str, before: &[String]) -> bool {
     })
 }
 
-/// Returns whether an interpreter's option may announce code, as `-c` and `--eval` do.
+/// Returns whether an interpreter's option may announce code, as Python's `-c` does.
 fn is_code_option(word: &str) -> bool {
     match word.strip_prefix("--") {
         Some(long) => matches!(long, "command" | "eval"),

@@ -64,7 +64,7 @@ fn production_code_injects_no_bugs() {
         // The chain core defines the injection hook itself.
         if path.ends_with("tests")
             || path.ends_with("examples")
-            || path.ends_with("chain/core/src/core.rs")
+            || path.ends_with("chain/core/src/validator/core.rs")
         {
             continue;
         }
