@@ -6,7 +6,7 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_types::failure::Failure;
 
 use super::requester::Requester;
-use super::run::{Billing, HostRun, Terms};
+use super::run::{Billing, RunEntry, Terms};
 use super::{HostRuns, KEEP_MS, ORPHAN_MS};
 use crate::order::{IN_PROGRESS_MAX, RunId};
 
@@ -188,7 +188,7 @@ fn places(terms: &Terms) -> usize {
 }
 
 /// Returns the number of runs, and the size of their results in bytes.
-fn totals<'a>(runs: impl Iterator<Item = &'a HostRun>) -> (usize, u64) {
+fn totals<'a>(runs: impl Iterator<Item = &'a RunEntry>) -> (usize, u64) {
     runs.fold((0, 0), |(count, bytes), run| {
         (
             count.saturating_add(1),

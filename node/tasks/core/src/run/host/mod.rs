@@ -15,7 +15,7 @@ use mesh30k_types::time::MeshTimeUs;
 
 pub use self::limits::Limits;
 use self::requester::Requester;
-use self::run::{Attention, Hold, HostRun, State};
+use self::run::{Attention, Hold, RunEntry, State};
 pub use self::run::{Billing, RunEvent, Terms};
 use super::protocol::{
     Applied, Changes, Command, Commands, Cursor, Epoch, Report, Session, StartTimes, Superseded,
@@ -128,7 +128,7 @@ impl<O> HostRuns<O> {
         self.last_number = self.last_number.max(run.serial);
         self.remove(run.requester, &run.id);
 
-        let mut restored = HostRun {
+        let mut restored = RunEntry {
             serial: run.serial,
             terms,
             state: terms.billing.finished(0, output_bytes, price),
@@ -204,7 +204,7 @@ impl<O> HostRuns<O> {
         // If the changed runs are only queued or running, wait one round trip. A short run finishes
         // in that time, which saves a second watch.
         let mut changed = changes_after(requester, watch.after);
-        if changed.all(|(_, id)| requester.runs.get(&id).is_some_and(HostRun::is_under_way)) {
+        if changed.all(|(_, id)| requester.runs.get(&id).is_some_and(RunEntry::is_under_way)) {
             return Some(round_trip_ms);
         }
         let mut queued = requester
@@ -550,7 +550,7 @@ impl<O> HostRuns<O> {
             Hold::None
         };
         let attention = Attention::Ignored { since: now };
-        let run = HostRun {
+        let run = RunEntry {
             serial,
             terms,
             state: State::Queued,
@@ -669,7 +669,7 @@ fn changes_after(
 }
 
 /// Estimates the encoded size of a run's report.
-fn report_bytes(run: &HostRun) -> u64 {
+fn report_bytes(run: &RunEntry) -> u64 {
     let content_bytes = match &run.state {
         State::Failed(failure) => failure.detail.len() as u64,
         _ => Some(run.output_bytes())

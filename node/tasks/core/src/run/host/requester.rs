@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::TimeMs;
 
-use super::run::{Attention, HostRun};
+use super::run::{Attention, RunEntry};
 use crate::order::RunId;
 use crate::run::protocol::{Epoch, Session};
 
@@ -14,7 +14,7 @@ const PRESENCE_GAP_MS: u64 = 60_000;
 
 #[derive(Debug)]
 pub(super) struct Requester {
-    pub(super) runs: BTreeMap<RunId, HostRun>,
+    pub(super) runs: BTreeMap<RunId, RunEntry>,
     pub(super) session: Session,
     pub(super) epoch: Epoch,
     /// The number of the session's latest batch.
@@ -86,7 +86,7 @@ impl Requester {
         }
     }
 
-    pub(super) fn remove(&mut self, id: &RunId) -> Option<HostRun> {
+    pub(super) fn remove(&mut self, id: &RunId) -> Option<RunEntry> {
         let run = self.runs.remove(id)?;
         if let Attention::Followed { version } = run.attention {
             self.changes.remove(&version);
@@ -95,17 +95,17 @@ impl Requester {
     }
 
     /// Returns for how long no session that follows the run has been heard.
-    pub(super) const fn silent_ms(&self, run: &HostRun, now: TimeMs) -> u64 {
+    pub(super) const fn silent_ms(&self, run: &RunEntry, now: TimeMs) -> u64 {
         now.since_ms(self.last_wanted(run))
     }
 
     /// Returns for how long the requester has been online without following the run.
-    pub(super) fn ignored_ms(&self, run: &HostRun) -> u64 {
+    pub(super) fn ignored_ms(&self, run: &RunEntry) -> u64 {
         self.present_until
             .since_ms(self.last_wanted(run).max(self.present_since))
     }
 
-    const fn last_wanted(&self, run: &HostRun) -> TimeMs {
+    const fn last_wanted(&self, run: &RunEntry) -> TimeMs {
         match run.attention {
             Attention::Followed { .. } => self.heard,
             Attention::Ignored { since } => since,

@@ -111,7 +111,7 @@ pub(super) enum Hold {
 
 /// One run in the table.
 #[derive(Debug)]
-pub(super) struct HostRun {
+pub(super) struct RunEntry {
     pub(super) serial: u64,
     pub(super) terms: Terms,
     pub(super) state: State,
@@ -156,7 +156,7 @@ impl Billing {
     }
 }
 
-impl HostRun {
+impl RunEntry {
     /// Applies an event. Returns `false` if it does not fit the state, and so changes nothing.
     pub(super) fn apply(&mut self, event: RunEvent, now: TimeMs) -> bool {
         let billing = self.terms.billing;
