@@ -22,11 +22,6 @@ use crate::storage::{
 /// Total memtable budget, as a multiple of one table's memtable size. It is less than the number of
 /// tables, because they are rarely all busy at once.
 const BUSY_TABLES: usize = 3;
-/// Total WAL size above which idle tables are flushed, so that they do not pin old WAL files.
-const MAX_WAL_BYTES: u64 = 64 << 20;
-/// WAL size limit as a multiple of the memtable size. It applies if the result exceeds
-/// `MAX_WAL_BYTES`.
-const WAL_BUFFERS: u64 = 4;
 /// Maximum number of open files.
 const MAX_OPEN_FILES: i32 = 128;
 /// Fraction of a memtable used for its Bloom filter, which makes lookups of absent keys cheap.
@@ -425,13 +420,10 @@ fn start_background_threads() {
 fn database_options(memory: RocksMemory) -> Options {
     let mut options = recovery::options();
     options.create_missing_column_families(true);
-    // A table may still need a log after the tally has been flushed.
-    options.set_track_and_verify_wals_in_manifest(true);
+    // The tally reveals damage to a log only if it needs that log for as long as any table does.
+    options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
     options.set_db_write_buffer_size(memory.memtable_bytes.saturating_mul(BUSY_TABLES));
-    options.set_max_total_wal_size(
-        MAX_WAL_BYTES.max(WAL_BUFFERS.saturating_mul(memory.memtable_bytes as u64)),
-    );
     options.set_max_open_files(MAX_OPEN_FILES);
     options.set_max_background_jobs(FLUSHING_THREADS + COMPACTION_THREADS);
     options

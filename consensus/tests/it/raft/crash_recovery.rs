@@ -75,26 +75,39 @@ fn killed(folder: &Path) -> tempfile::TempDir {
     }
 }
 
-/// Creates a database with two live WALs and a durable write in the second.
-fn with_two_logs() -> tempfile::TempDir {
+/// Creates a database whose first write went to an otherwise idle table. Many memtables have filled
+/// up since, and the last write is durable.
+fn after_several_flushes() -> tempfile::TempDir {
     let folder = scratch();
     let store = open(folder.path()).unwrap();
     write(&store, Table::Misc, 0, vec![7], true);
-    for key in 0.. {
-        if logs(folder.path()).len() > 1 {
-            break;
-        }
-        write(&store, Table::State, key, vec![1; 1_000], false);
+    for key in 0..10_000 {
+        write(&store, Table::State, key, vec![1], false);
     }
     write(&store, Table::RaftMeta, 0, vec![8], true);
     drop(store);
-    assert!(logs(folder.path()).len() > 1);
     folder
+}
+
+/// RocksDB skips zeros in a log without an error, because it takes them for preallocated space.
+#[test]
+fn zeroed_wal_never_loses_write_to_idle_table() {
+    let folder = after_several_flushes();
+    for log in logs(folder.path()) {
+        let copy = killed(folder.path());
+        let zeros = vec![0; fs::read(&log).unwrap().len()];
+        fs::write(copy.path().join(log.file_name().unwrap()), zeros).unwrap();
+
+        if let Ok(store) = open(copy.path()) {
+            let first = store.get(Table::Misc, &0_u32.to_be_bytes()).unwrap();
+            assert_eq!(first, Some(vec![7]), "{log:?}");
+        }
+    }
 }
 
 #[test]
 fn lost_newest_wal_fails_open_without_modifying_files() {
-    let folder = with_two_logs();
+    let folder = after_several_flushes();
     let newest = logs(folder.path()).pop().unwrap();
     let whole = fs::read(&newest).unwrap();
     let lost: [(&str, &dyn Fn()); 3] = [
