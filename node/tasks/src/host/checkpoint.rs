@@ -89,8 +89,6 @@ impl Host {
                     tracing::warn!(rate_limited = true, %error, "cannot store a checkpoint, so a crash would lose it");
                 }
             }
-
-            results::delete_when_forgotten(&host.services, &run).await;
         };
 
         spawn(

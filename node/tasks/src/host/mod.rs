@@ -406,7 +406,7 @@ impl Host {
             }
             HostAction::Forget | HostAction::ForgetDelivered => {
                 let run = table.runs.remove(&key.serial)?;
-                run.forgotten.cancel();
+                self.forget(&run);
                 run.payment.as_ref()?.account_for(
                     &mut table.unpaid_time,
                     matches!(action, HostAction::ForgetDelivered),

@@ -2,12 +2,13 @@
 //! blob store.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_agents_core::Usage;
 use mesh30k_backoff::Backoff;
-use mesh30k_home::store::{Batch, Table};
+use mesh30k_home::store::{Batch, StoreError, Table};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::types::{NodeId, TimeMs};
@@ -88,24 +89,23 @@ impl<A> RunResult<A> {
 }
 
 impl Host {
-    /// Stores a run's result after `delay`, or when the node stops. Deletes it when the run is
-    /// forgotten.
+    /// Stores a run's result after `delay`, or when the node stops.
     pub(super) fn spawn_store(&self, run: &Arc<HostRun>, delay: Duration) {
         let services = Arc::clone(&self.services);
         let run = Arc::clone(run);
         spawn("task-result", async move {
             tokio::select! {
-                            biased;
-                            () = run.forgotten.cancelled() => return,
-                            // The runtime is about to stop, so there is no time for the blocking pool.
-            () = services.shutdown.cancelled() => {
-                                if let Err(error) = write(&services, &run, None) {
-                                    tracing::debug!(%error, "cannot store a result at shutdown");
-                                }
-                                return;
-                            }
-                            () = sleep(delay) => {}
-                        }
+                biased;
+                () = run.forgotten.cancelled() => return,
+                // The runtime is about to stop, so there is no time for the blocking pool.
+                () = services.shutdown.cancelled() => {
+                    if let Err(error) = write(&services, &run, None) {
+                        tracing::debug!(%error, "cannot store a result at shutdown");
+                    }
+                    return;
+                }
+                () = sleep(delay) => {}
+            }
 
             for retries in 0.. {
                 let writer = Arc::clone(&services);
@@ -123,9 +123,20 @@ impl Host {
                     break;
                 }
             }
-
-            delete_when_forgotten(&services, &run).await;
         });
+    }
+
+    /// Ends the execution of a run, and deletes its stored result.
+    pub(super) fn forget(&self, run: &HostRun) {
+        run.forgotten.cancel();
+        if !run.has_row.load(Ordering::SeqCst) {
+            return;
+        }
+
+        // The caller has locked the table of runs, which must not wait for the disk.
+        let services = Arc::clone(&self.services);
+        let key = run.key.serial.to_be_bytes();
+        spawn("task-result", async move { delete(&services, &key) });
     }
 
     /// Takes back the results that were stored before a restart.
@@ -164,6 +175,7 @@ impl Host {
             serial: stored.serial,
         };
         let run = Arc::new(HostRun::new(key, stored.payment, false));
+        run.has_row.store(true, Ordering::SeqCst);
 
         let reopened = stored
             .checkpoint
@@ -203,7 +215,7 @@ impl Host {
         };
 
         let age_ms = now().since_ms(stored.stored_at);
-        self.table.lock().runs.insert(key.serial, Arc::clone(&run));
+        self.table.lock().runs.insert(key.serial, run);
         self.update(key.requester, |machine| {
             machine.restore(
                 key,
@@ -212,11 +224,6 @@ impl Host {
                 age_ms,
                 monotonic(),
             )
-        });
-
-        let services = Arc::clone(&self.services);
-        spawn("task-result", async move {
-            delete_when_forgotten(&services, &run).await;
         });
         Ok(())
     }
@@ -266,24 +273,23 @@ pub(super) fn write(
         stop,
     };
 
+    let key = serial.to_be_bytes();
     let mut batch = Batch::default();
-    batch.put(Table::Results, &serial.to_be_bytes(), &encode(&stored));
-    let written = services
-        .store
-        .write(batch)
-        .and_then(|()| services.store.sync());
-    written.map_err(|error| Failure::internal(error.to_string()))
+    batch.put(Table::Results, &key, &encode(&stored));
+    run.has_row.store(true, Ordering::SeqCst);
+    services.store.write(batch).map_err(store_failure)?;
+
+    // The requester may have released the run while its blobs were synced. The row would then come
+    // back after a restart, and hold up a drain.
+    if run.forgotten.is_cancelled() {
+        delete(services, &key);
+        return Ok(());
+    }
+    services.store.sync().map_err(store_failure)
 }
 
-pub(super) async fn delete_when_forgotten(services: &Services, run: &HostRun) {
-    if services
-        .shutdown
-        .run_until_cancelled(run.forgotten.cancelled())
-        .await
-        .is_some()
-    {
-        delete(services, &run.key.serial.to_be_bytes());
-    }
+fn store_failure(error: StoreError) -> Failure {
+    Failure::internal(error.to_string())
 }
 
 /// Deletes a stored result, without a sync. A result that reappears after a power loss simply

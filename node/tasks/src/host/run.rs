@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -61,6 +62,8 @@ pub(super) struct HostRun {
     pub(super) offered: Mutex<Option<HeldCheckpoint>>,
     /// Held while the run's row is written, so that a checkpoint never replaces the result.
     pub(super) storing: Mutex<()>,
+    /// Set before the run's row is first written. Most short runs never get one.
+    pub(super) has_row: AtomicBool,
     /// Cancelled when the table no longer has the run.
     pub(super) forgotten: CancellationToken,
 }
@@ -78,6 +81,7 @@ impl HostRun {
             checkpoints: watch::Sender::default(),
             offered: Mutex::default(),
             storing: Mutex::default(),
+            has_row: AtomicBool::new(false),
             forgotten: CancellationToken::new(),
         }
     }
