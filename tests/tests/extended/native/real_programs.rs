@@ -96,6 +96,7 @@ fn job_gets_the_installed_environment() {
         &ana,
         "uv init --package --name lab --python /usr/bin/python3; uv venv
         uv pip install -e . docopt six==1.15.0 idna==3.4
+        mkdir -p .venv/share/tables
         six=$(echo .venv/lib/*/site-packages/six.py)
         (cat $six; echo 'EDITED = 1') >edited; mv edited $six",
     );
@@ -107,6 +108,11 @@ fn job_gets_the_installed_environment() {
 
     succeeds(&ana, "mesh30k run --project -- sh -c .venv/bin/lab");
     succeeds(&ana, "mesh30k run -- .venv/bin/lab");
+    let list_empty_dir = "import os, sys; assert not os.listdir(sys.prefix + '/share/tables')";
+    succeeds(
+        &ana,
+        &format!("mesh30k run --project -- python -c \"{list_empty_dir}\""),
+    );
 }
 
 #[track_caller]

@@ -33,7 +33,8 @@ const TOOL_PROGRAMS: &str = "python python3 \u{1d70b}thon pydoc activate Activat
 /// The environment's part of a directory that also holds the user's work.
 const STANDARD_DIRS: [&str; 5] = ["bin/", "etc/", "include/", "lib/", "share/"];
 
-/// Files and links, by their paths relative to the prefix.
+/// Files, links and empty directories, by their paths relative to the prefix. A directory has a
+/// final slash.
 pub(super) type Listing = BTreeMap<String, Stamp>;
 
 /// The directory of a virtual or conda environment.
@@ -192,7 +193,7 @@ impl Prefix {
                 if belongs_to_tool(&path, is_conda) {
                     continue;
                 }
-                if is_dir {
+                if is_dir && !is_added_empty_dir(&entry.path(), &path) {
                     pending.push(path);
                 } else {
                     listing.insert(path, Stamp::of(&entry.metadata()?));
@@ -211,6 +212,15 @@ fn belongs_to_tool(path: &str, is_conda: bool) -> bool {
         Some(("bin", name)) => is_among(name.split('.').next().unwrap_or(name), TOOL_PROGRAMS),
         _ => is_among(path, TOOL_FILES) || is_conda && is_among(path, CONDA_FILES),
     }
+}
+
+/// Returns whether a directory is empty, and is not one that a new environment has. `path` is its
+/// name in a listing.
+fn is_added_empty_dir(location: &Path, path: &str) -> bool {
+    let is_standard = STANDARD_DIRS.contains(&path)
+        || path.starts_with("include/python")
+        || path.ends_with("/site-packages/");
+    !is_standard && fs::read_dir(location).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 impl Stamp {

@@ -251,6 +251,11 @@ impl Packer<'_> {
         let mut wheel = WheelWriter::new(BufWriter::new(File::create(&path)?), stem);
 
         for (file, hash) in &package.files {
+            if file.ends_with('/') {
+                wheel.add_directory(&format!("{stem}.data/data/{file}"))?;
+                continue;
+            }
+
             let Some((mut content, is_executable)) = self.read(file, hash, &package.origin)? else {
                 continue;
             };
@@ -431,7 +436,7 @@ mod tests {
         echo hunter2 >secret; ln -s "$PWD/secret" $site/linked.py; ln -s "$PWD/secret" $site/loose.py
         echo "$PWD/lab/src" >$site/lab.pth; echo /etc >$site/other.pth
         printf '#!%s/venv/bin/python\nmain()\n' "$PWD" | tee venv/bin/lab >venv/bin/tool
-        mkdir $site/secrets venv/share; touch venv/share/rate venv/bin/sort
+        mkdir $site/secrets venv/share venv/share/tables; touch venv/share/rate venv/bin/sort
         echo hunter2 | tee $site/.env $site/secrets/db $site/en.key venv/pip.conf >venv/bin/activate
         printf '\177ELF\0GLIBC_2.34\0' >$site/fast.so
         echo 'Requires-Dist: a @ https://me:hunter2@a.org/a.whl' >$info/METADATA
@@ -489,7 +494,8 @@ mod tests {
             ".env en.key etc linked.py loose.py secrets"
         );
 
-        let script = "cd out; ls */purelib/egg.py */data/share/rate */scripts/sort >/dev/null
+        let script =
+            "cd out; ls */purelib/egg.py */data/share/rate */data/share/tables */scripts/sort >&2
             grep -r hunter2 . || cat */scripts/tool */data/bin/lab";
         assert_eq!(
             sh(dir.path(), script),

@@ -49,6 +49,11 @@ impl<W: Write> WheelWriter<W> {
         self.add_entry(name, content, is_executable)
     }
 
+    /// Adds an empty directory, whose name has a final slash. `RECORD` lists only files.
+    pub(super) fn add_directory(&mut self, name: &str) -> io::Result<()> {
+        self.add_entry(name, &[], true)
+    }
+
     /// Adds `WHEEL` and `RECORD`, and flushes the archive.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.add(&format!("{}/WHEEL", self.info), WHEEL.as_bytes(), false)?;
