@@ -178,6 +178,11 @@ fn project_is_what_git_would_add(user: &Member) {
         ok(user, &format!("{run} -- {look}")),
         ok(user, &format!("cd project; {look}"))
     );
+
+    // An absolute path through the link does not exist in the job.
+    let linked = run.replace("cd project", "ln -s project linked; cd linked");
+    let warning = "but not the link";
+    exits(user, 0, &format!("{linked} -- true"), &[warning]);
 }
 
 fn large_files_work(user: &Member) {
