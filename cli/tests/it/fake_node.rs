@@ -14,6 +14,9 @@ pub(crate) struct FakeNode {
     pub(crate) api: String,
     /// Path and body of each request.
     pub(crate) asked: Receiver<(String, String)>,
+    /// The connections of the requests whose answer is `null`. The test may answer them with
+    /// [`write`].
+    pub(crate) unanswered: Receiver<TcpStream>,
 }
 
 impl FakeNode {
@@ -27,6 +30,7 @@ impl FakeNode {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = format!("http://{}", listener.local_addr().unwrap());
         let (remember, asked) = sync_channel(RECORDED_MAX);
+        let (hold, unanswered) = sync_channel(RECORDED_MAX);
         // The thread exits with the test process.
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -41,6 +45,10 @@ impl FakeNode {
                 if remember.try_send((path, body)).is_err() {
                     return;
                 }
+                if answer == Some(&Value::Null) {
+                    drop(hold.try_send(stream));
+                    continue;
+                }
                 write(
                     stream,
                     if answer.is_some() { "200 OK" } else { "422 No" },
@@ -48,7 +56,11 @@ impl FakeNode {
                 );
             }
         });
-        Self { api, asked }
+        Self {
+            api,
+            asked,
+            unanswered,
+        }
     }
 
     /// Returns a status response whose clock reads `clock_ms`.
@@ -85,7 +97,7 @@ fn read(stream: &TcpStream) -> (String, String) {
     (path.to_owned(), String::from_utf8(body).unwrap())
 }
 
-fn write(mut stream: TcpStream, status: &str, answer: &Value) {
+pub(crate) fn write(mut stream: TcpStream, status: &str, answer: &Value) {
     let body = answer.to_string();
     let head = format!(
         "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close",
