@@ -98,11 +98,11 @@ pub(super) fn change(
         out.hint(text);
     }
     let next = if run.state == RunState::Paused {
-        "resume"
+        "mesh30k plan resume"
     } else {
-        "wait"
+        "mesh30k plan wait"
     };
-    out.hint(format_args!("Next: mesh30k plan {next} {}", id.short()));
+    out.hint(format_args!("Next: {next} {}", id.short()));
     Ok(out)
 }
 

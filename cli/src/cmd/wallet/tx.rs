@@ -186,14 +186,11 @@ fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
     let mut out = Output::new(&summary(&file, fate.as_ref()));
     out.line(file.progress());
     let next = if file.missing() == 0 {
-        "submit"
+        "mesh30k wallet tx submit"
     } else {
-        "sign"
+        "mesh30k wallet tx sign"
     };
-    out.hint(format_args!(
-        "Next: mesh30k wallet tx {next} {}",
-        path.display()
-    ));
+    out.hint(format_args!("Next: {next} {}", path.display()));
     Ok(out)
 }
 

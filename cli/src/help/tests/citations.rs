@@ -116,6 +116,21 @@ fn rejected_word<'a>(root: &Command, words: &[&'a str]) -> Option<&'a str> {
     None
 }
 
+/// Returns whether a format string fills in a subcommand, as in `plan {next}`. No test could check
+/// that name. A placeholder for the whole command is allowed.
+fn has_formatted_subcommand(root: &Command, words: &[&str]) -> bool {
+    let mut command = root;
+    for (index, word) in words.iter().enumerate() {
+        let Some(child) = command.find_subcommand(word) else {
+            let needs_subcommand =
+                command.has_subcommands() && command.get_positionals().next().is_none();
+            return index > 0 && needs_subcommand && word.starts_with('{');
+        };
+        command = child;
+    }
+    false
+}
+
 /// Splits the command line at the start of `text` into words. Quoted text is one word.
 fn shell_words(text: &str) -> Vec<&str> {
     let mut rest = text.lines().next().unwrap_or_default();
@@ -246,6 +261,16 @@ fn stale_citations(root: &Command, path: &str, source: &str) -> Vec<String> {
                 .map(|word| format!("{path}: `{word}` in `{}`", words.join(" "))),
         );
     }
+    if path.contains("/src/") && path.ends_with(".rs") {
+        for words in text.split("mesh30k ").skip(1).map(shell_words) {
+            if has_formatted_subcommand(root, &words) {
+                stale.push(format!(
+                    "{path}: write out the subcommand in `{}`",
+                    words.join(" ")
+                ));
+            }
+        }
+    }
     let mut options = cited_options(path, &text);
     options.retain(|option| {
         !FOREIGN_OPTIONS.split(' ').any(|foreign| foreign == *option) && !has_option(root, option)
@@ -348,6 +373,12 @@ fn stale_citation_is_found_in_every_form() {
             "\"see `mesh30k task \\\n     @ {id}`\"",
             "show",
             "view",
+        ),
+        (
+            "a/src/a.rs",
+            "\"Next: mesh30k plan @ {id}\"",
+            "wait",
+            "{next}",
         ),
         (
             "soak.rs",
