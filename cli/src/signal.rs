@@ -42,6 +42,15 @@ impl Signals {
 
 /// Sends `message` at the first of the [`Signals`].
 pub(crate) fn on_signal<T: Send + 'static>(end: SyncSender<T>, message: T) -> Result<()> {
+    on_two_signals(end, message, || {})
+}
+
+/// Like [`on_signal`], and calls `on_second` at the second signal.
+pub(crate) fn on_two_signals<T: Send + 'static>(
+    end: SyncSender<T>,
+    message: T,
+    on_second: impl FnOnce() + Send + 'static,
+) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -49,6 +58,9 @@ pub(crate) fn on_signal<T: Send + 'static>(end: SyncSender<T>, message: T) -> Re
     thread::spawn(move || {
         runtime.block_on(signals.next());
         drop(end.send(message));
+
+        runtime.block_on(signals.next());
+        on_second();
     });
     Ok(())
 }

@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::fake_node::{self, FakeNode};
-use crate::mesh30k;
+use crate::{exit_and_output, mesh30k};
 
 const REQUEST_WAIT: Duration = Duration::from_secs(20);
 
@@ -73,4 +73,16 @@ fn ctrl_c_cancels_an_event_that_is_starting() {
     let mut command = interrupt_starting_event(&node, home.path());
     command.kill().unwrap();
     command.wait().unwrap();
+}
+
+#[test]
+fn second_ctrl_c_ends_a_slow_cancellation() {
+    let node = slow_node();
+    let home = tempfile::tempdir().unwrap();
+    let command = interrupt_starting_event(&node, home.path());
+
+    kill_process(Pid::from_child(&command), Signal::INT).unwrap();
+    let (code, _, errors) = exit_and_output(&command.wait_with_output().unwrap());
+    assert_eq!(code, Some(130), "{errors}");
+    assert!(errors.contains("the event may still happen"), "{errors}");
 }

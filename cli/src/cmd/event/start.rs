@@ -1,4 +1,5 @@
-//! Starts an event and waits for its report. Ctrl-C cancels the event.
+//! Starts an event and waits for its report. Ctrl-C cancels the event, and a second Ctrl-C exits
+//! at once.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
@@ -17,7 +18,7 @@ use crate::exit::{ExitCode, ProgramExit};
 use crate::output::{note, percent};
 use crate::render::Output;
 use crate::session::{Session, TESTNET_NODE_TIMEOUT};
-use crate::signal::on_signal;
+use crate::signal::on_two_signals;
 
 /// How long to wait for the summary after the event's deadline.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -42,7 +43,7 @@ pub(super) struct Waiter {
 impl Waiter {
     pub(super) fn new(client: &ApiClient) -> Result<Self> {
         let (end, ended) = sync_channel(2);
-        on_signal(end.clone(), End::Interrupted)?;
+        on_two_signals(end.clone(), End::Interrupted, exit_without_waiting)?;
         Ok(Self {
             client: client.clone(),
             end,
@@ -67,11 +68,22 @@ impl Waiter {
 
     pub(super) fn cancel_if_interrupted(&self, error: anyhow::Error) -> Result<Output> {
         let Interrupted(id) = error.downcast::<Interrupted>()?;
+        note(format_args!(
+            "cancelling event {id}; press Ctrl-C again to leave without waiting"
+        ));
         let mut out =
             cancel(&self.client, id).context("the event was not cancelled, so agents may act")?;
         out.fail(ProgramExit(ExitCode::Interrupted as u8));
         Ok(out)
     }
+}
+
+fn exit_without_waiting() {
+    note(
+        "the cancellation is not confirmed, so the event may still happen; check with \
+         `mesh30k event list`",
+    );
+    std::process::exit(ExitCode::Interrupted as i32);
 }
 
 pub(super) fn run(
