@@ -622,8 +622,6 @@ pub(crate) const GLOBAL_OPTIONS: &str = "Global options";
 pub(crate) const TESTNET_NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Warn if the local clock is at least this far behind the node's.
 const CLOCK_LAG_WARN_MS: u64 = 10_000;
-/// Timeout for a transaction to become final.
-pub(crate) const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Normalises an API address for comparison. A node that listens on all interfaces gets the
 /// loopback address.

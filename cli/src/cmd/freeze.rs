@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::transactions::TransactionRow;
-use mesh30k_client::wallet::WalletError;
+use mesh30k_client::wallet::{FINAL_TIMEOUT, WalletError};
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
 use mesh30k_ledger::types::{Scope, SpanMs};
 use mesh30k_membership_core::freeze::HALTED_AFTER_MS;
@@ -13,7 +13,7 @@ use mesh30k_membership_core::freeze::HALTED_AFTER_MS;
 use crate::exit::RefusedError;
 use crate::output::note;
 use crate::render::Output;
-use crate::session::{FINAL_TIMEOUT, OPERATOR_KEY, Session};
+use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{HOUR_MS, MINUTE_MS, Span};
 
 /// Time to wait for a ledger that is known to have stalled.

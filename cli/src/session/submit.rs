@@ -6,12 +6,13 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use mesh30k_api::transactions::{DryRunRow, TransactionRow};
 use mesh30k_client::transaction_file::{DraftOptions, OpenFiles, TransactionFile};
+use mesh30k_client::wallet::FINAL_TIMEOUT;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_terminal::or_dash;
 use serde_json::json;
 
-use super::{FINAL_TIMEOUT, Session, WriteMode};
+use super::{Session, WriteMode};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{check_new, create};
 use crate::output::note;

@@ -47,6 +47,8 @@ const BEHIND_MS_MAX: u64 = 24 * 3_600 * 1_000;
 /// Minimum lead over the node's clock that is corrected. A smaller one may just be response
 /// latency.
 const AHEAD_MS_MIN: u64 = 10_000;
+/// Default timeout for a transaction to become final.
+pub const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Default fee limit of a transaction.
 pub const FEE_LIMIT_DEFAULT: Uftns = Uftns::ftns(1);
 

@@ -5,15 +5,13 @@ use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::proposals::ProposalSimulation;
 use mesh30k_client::ApiClient;
-use mesh30k_client::wallet::Wallet;
+use mesh30k_client::wallet::{FINAL_TIMEOUT, Wallet};
 use mesh30k_home::config::{Config, datadir};
 use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::operation::{ClaimFaucet, Operation};
 use mesh30k_ledger::types::{AccountId, SpanMs};
 use mesh30k_publisher::seat_token::SeatToken;
 use mesh30k_terminal::sentence;
-
-use crate::session::FINAL_TIMEOUT;
 
 fn open(config: &Config) -> Result<(NodeIdentity, Wallet)> {
     let identity = NodeIdentity::load(&datadir::keys_of(&config.node.data_dir))?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use mesh30k_client::transaction_file::{FILE_BYTES_MAX, Fate, FileError, TransactionFile};
-use mesh30k_client::wallet::WalletError;
+use mesh30k_client::wallet::{FINAL_TIMEOUT, WalletError};
 use mesh30k_home::keys::keystore::KeyKind;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
@@ -19,7 +19,7 @@ use crate::exit::{RefusedError, UsageError};
 use crate::files::replace;
 use crate::output::note;
 use crate::render::Output;
-use crate::session::{FINAL_TIMEOUT, NODE_KEY, Session};
+use crate::session::{NODE_KEY, Session};
 
 /// Show, sign and submit transaction files.
 #[derive(Subcommand)]

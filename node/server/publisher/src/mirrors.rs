@@ -19,8 +19,10 @@ use super::host::Host;
 
 /// Distance from a node's peer-to-peer port to its default public port, as from 7430 to 7480.
 const PUBLIC_PORT_OFFSET: u16 = 50;
-/// Timeout for the download. It is short, because `status` waits for it.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for the whole download. DNS, TCP, TLS and the transfer take up to six round trips, or
+/// 3.6 s at 600 ms each, and a lost packet adds up to 2 s. It allows only two such losses, because
+/// `status` waits this long for a server that is down.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A server that has just sent a valid edition of the network file.
 pub struct Mirror {

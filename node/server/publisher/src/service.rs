@@ -14,7 +14,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::proposals::{ProposalDetail, ProposalsQuery};
 use mesh30k_api::routes;
-use mesh30k_client::wallet::{Wallet, WalletError};
+use mesh30k_client::wallet::{FINAL_TIMEOUT, Wallet, WalletError};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_home::config::datadir::{NETWORK_FILE, keys_of};
 use mesh30k_home::config::{Config, NetworkFile, bind};
@@ -49,8 +49,6 @@ const REFRESH_MS: u64 = 60_000;
 /// Maximum number of proposals to read in one tick. After a start, this many of the newest are read
 /// again.
 const PROPOSALS_PER_TICK: u64 = 100;
-/// How long a vote may take to become final.
-const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Publisher {
     client: ApiClient,

@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::routes;
-use mesh30k_client::wallet::Wallet;
+use mesh30k_client::wallet::{FINAL_TIMEOUT, Wallet};
 use mesh30k_home::keys::keystore::{KeyKind, KeyName, Keystore};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::exit::RefusedError;
 use crate::render::Output;
-use crate::session::{FINAL_TIMEOUT, Session};
+use crate::session::Session;
 
 /// The next step of a rotation, determined by the account's key policy on the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
