@@ -1,14 +1,13 @@
 //! Ed25519 keys and signatures.
 //!
-//! Signing uses ed25519-dalek. Verification follows ZIP-215, using ed25519-zebra for single
-//! signatures and [`KeyPointCache`] for batches.
+//! Signing uses ed25519-dalek. Verification uses ed25519-zebra, which follows ZIP-215.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use ed25519_dalek::Signer;
+use ed25519_dalek::rand_core::{Infallible, TryCryptoRng, TryRng, utils};
 use std::fmt;
 use std::str::FromStr;
 
-use crate::key_points::KeyPointCache;
 use crate::types::{HexError, parse_hex, serde_as_text};
 
 /// An Ed25519 public key. Its text form is hexadecimal.
@@ -96,8 +95,48 @@ pub fn verify(key: &PublicKey, message: &[u8], signature: &Signature) -> bool {
     })
 }
 
-/// Returns whether *all* signatures are valid. Agrees with [`verify`] on each one. To verify many
-/// batches, reuse a [`KeyPointCache`] instead.
+/// Returns whether *all* signatures are valid. Agrees with [`verify`] on each one.
 pub fn verify_batch(items: &[(PublicKey, &[u8], Signature)]) -> bool {
-    KeyPointCache::default().verify_batch(items)
+    let mut verifier = ed25519_zebra::batch::Verifier::new();
+    for (key, message, signature) in items {
+        let key = ed25519_zebra::VerificationKeyBytes::from(key.0);
+        verifier.queue((key, ed25519_zebra::Signature::from(signature.0), *message));
+    }
+    verifier.verify(BatchRng::of(items)).is_ok()
 }
+
+/// The source of a batch's random factors. It is derived from a hash of the whole batch, so the
+/// ledger needs no entropy, and an attacker cannot choose a signature after learning the factors.
+struct BatchRng(blake3::OutputReader);
+
+impl BatchRng {
+    fn of(items: &[(PublicKey, &[u8], Signature)]) -> Self {
+        let mut hasher = blake3::Hasher::new_derive_key("mesh30k batch verification v2");
+        for (key, message, signature) in items {
+            hasher.update(&key.0);
+            hasher.update(&(message.len() as u64).to_le_bytes());
+            hasher.update(message);
+            hasher.update(&signature.0);
+        }
+        Self(hasher.finalize_xof())
+    }
+}
+
+impl TryRng for BatchRng {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        utils::next_word_via_fill(self)
+    }
+
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        utils::next_word_via_fill(self)
+    }
+
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        self.0.fill(bytes);
+        Ok(())
+    }
+}
+
+impl TryCryptoRng for BatchRng {}

@@ -140,7 +140,6 @@ pub mod finality_proof;
 pub mod genesis;
 pub mod invariants;
 pub mod journal;
-pub mod key_points;
 pub mod key_policy;
 pub mod keys;
 pub mod member_recovery;

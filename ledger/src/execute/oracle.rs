@@ -1,7 +1,6 @@
 //! Pluggable signature verification.
 
-use crate::key_points::KeyPointCache;
-use crate::keys::{PublicKey, Signature, verify};
+use crate::keys::{PublicKey, Signature, verify, verify_batch};
 use crate::types::Hash;
 
 /// A signature verifier. An implementation may cache results to avoid verifying a signature twice,
@@ -28,21 +27,11 @@ impl SignatureOracle for Zip215 {
     }
 
     fn first_invalid(&self, items: &[(PublicKey, Hash, Signature)]) -> Option<usize> {
-        KeyPointCache::default().first_invalid(items)
-    }
-}
-
-impl SignatureOracle for KeyPointCache {
-    fn verify(&self, key: &PublicKey, message: &Hash, signature: &Signature) -> bool {
-        verify(key, message.as_bytes(), signature)
-    }
-
-    fn first_invalid(&self, items: &[(PublicKey, Hash, Signature)]) -> Option<usize> {
         let batch: Vec<_> = items
             .iter()
             .map(|(key, message, sig)| (*key, message.0.as_slice(), *sig))
             .collect();
-        first_bad(&batch, |part| self.verify_batch(part))
+        first_bad(&batch, verify_batch)
     }
 }
 

@@ -6,7 +6,6 @@ use curve25519_dalek::constants::EIGHT_TORSION;
 use mesh30k_ledger::execute::{
     BlockError, SignatureOracle as _, Zip215, check, execute, invalid_signatures,
 };
-use mesh30k_ledger::key_points::KeyPointCache;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, Signature, verify, verify_batch};
 use mesh30k_ledger::operation::{Operation, Transfer};
@@ -63,12 +62,7 @@ fn signature(r: &[u8; 32], s: [u8; 32]) -> Signature {
 }
 
 /// Asserts that all verification paths agree on this signature, and returns whether it is valid.
-fn verify_all_ways(
-    key: PublicKey,
-    message: &Hash,
-    signature: Signature,
-    remembered: &KeyPointCache,
-) -> bool {
+fn verify_all_ways(key: PublicKey, message: &Hash, signature: Signature) -> bool {
     let alone = verify(&key, message.as_bytes(), &signature);
     let item = (key, message.as_bytes().as_slice(), signature);
     let honest = (
@@ -83,11 +77,6 @@ fn verify_all_ways(
         vec![item, honest],
     ] {
         assert_eq!(verify_batch(&batch), alone, "{key} {signature}");
-        assert_eq!(
-            remembered.verify_batch(&batch),
-            alone,
-            "{key} {signature}, remembered"
-        );
     }
     let found = Zip215.first_invalid(&[(key, *message, signature)]);
     assert_eq!(
@@ -111,7 +100,6 @@ fn small_order_cases_verify_consistently() {
     );
     assert_eq!(encodings.iter().collect::<BTreeSet<_>>().len(), 14);
     let message = Hash::of(b"odd");
-    let remembered = KeyPointCache::default();
     let mut batch = Vec::new();
     for a in &encodings {
         assert!(PublicKey(*a).is_valid());
@@ -120,23 +108,16 @@ fn small_order_cases_verify_consistently() {
             assert!(verify_all_ways(
                 PublicKey(*a),
                 &message,
-                signature(r, [0; 32]),
-                &remembered
+                signature(r, [0; 32])
             ));
             let mut one = [0; 32];
             one[0] = 1;
-            assert!(!verify_all_ways(
-                PublicKey(*a),
-                &message,
-                signature(r, one),
-                &remembered
-            ));
+            assert!(!verify_all_ways(PublicKey(*a), &message, signature(r, one)));
             // The group order is a non-canonical encoding of 0.
             assert!(!verify_all_ways(
                 PublicKey(*a),
                 &message,
-                signature(r, ORDER),
-                &remembered
+                signature(r, ORDER)
             ));
             batch.push((
                 PublicKey(*a),
@@ -146,11 +127,11 @@ fn small_order_cases_verify_consistently() {
         }
     }
     assert_eq!(batch.len(), 196);
-    assert!(verify_batch(&batch) && remembered.verify_batch(&batch));
+    assert!(verify_batch(&batch));
     for bad in [0, 97, 195] {
         let mut spoilt = batch.clone();
         spoilt[bad].2.0[32] = 1;
-        assert!(!verify_batch(&spoilt) && !remembered.verify_batch(&spoilt));
+        assert!(!verify_batch(&spoilt));
     }
 }
 
@@ -363,7 +344,6 @@ fn single_and_batch_verification_agree_on_odd_keys() {
         b"hallo".as_slice(),
         alice().sign(b"hello"),
     );
-    let remembered = mesh30k_ledger::key_points::KeyPointCache::default();
     for set in [
         vec![odd],
         vec![good],
@@ -376,9 +356,6 @@ fn single_and_batch_verification_agree_on_odd_keys() {
             .iter()
             .all(|(key, message, signature)| verify(key, message, signature));
         assert_eq!(verify_batch(&set), each);
-        for _ in 0..2 {
-            assert_eq!(remembered.verify_batch(&set), each);
-        }
     }
     assert!(verify(&odd.0, odd.1, &odd.2));
 }

@@ -10,14 +10,13 @@ use mesh30k_ledger::parameters::Parameter;
 use super::{CRATE, golden_file};
 
 /// The ledger's files and folders whose constants do not affect the result of a block.
-const FILES_WITHOUT_RULES: [&str; 13] = [
+const FILES_WITHOUT_RULES: [&str; 12] = [
     "adversary",
     "export.rs",
     "features/priority.rs",
     "genesis",
     "invariants.rs",
     "journal.rs",
-    "key_points.rs",
     "movement.rs",
     "query",
     "query.rs",

@@ -1,8 +1,7 @@
 //! Cache of verified signatures, which avoids verifying a signature twice in one process.
 
 use hashlink::LinkedHashSet;
-use mesh30k_ledger::execute::SignatureOracle;
-use mesh30k_ledger::key_points::KeyPointCache;
+use mesh30k_ledger::execute::{SignatureOracle, Zip215};
 use mesh30k_ledger::keys::{PublicKey, Signature};
 use mesh30k_ledger::types::Hash;
 use parking_lot::Mutex;
@@ -14,7 +13,6 @@ const CAPACITY: usize = 40_000;
 #[derive(Debug, Default)]
 pub struct SignatureCache {
     valid: Mutex<LinkedHashSet<Hash>>,
-    keys: KeyPointCache,
 }
 
 impl SignatureCache {
@@ -49,7 +47,7 @@ impl SignatureOracle for SignatureCache {
         if self.contains(&cache_key) {
             return true;
         }
-        let valid = self.keys.verify(key, message, signature);
+        let valid = Zip215.verify(key, message, signature);
         if valid {
             self.remember([cache_key]);
         }
@@ -69,7 +67,7 @@ impl SignatureOracle for SignatureCache {
             .iter()
             .filter_map(|index| items.get(*index).copied())
             .collect();
-        if let Some(bad) = self.keys.first_invalid(&fresh) {
+        if let Some(bad) = Zip215.first_invalid(&fresh) {
             return unknown.get(bad).copied();
         }
 

@@ -2,12 +2,11 @@
 
 use anyhow::{Result, bail};
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::execute::{Execution, execute_with};
+use mesh30k_ledger::execute::{Execution, execute};
 use mesh30k_ledger::features::governance::Constitution;
 use mesh30k_ledger::features::topology::{AgentRegistration, NodeRegistration};
 use mesh30k_ledger::finality::{Header, Validator, ValidatorSet};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
-use mesh30k_ledger::key_points::KeyPointCache;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Attest, Declare, Effect, Operation, RegisterHost};
@@ -53,7 +52,6 @@ pub(super) struct Chain {
     pub(super) state: MemoryState,
     pub(super) context: ChainContext,
     validator: SecretKey,
-    keys: KeyPointCache,
     pub(super) pending: Vec<SignedTransaction>,
 }
 
@@ -155,7 +153,6 @@ impl Chain {
             state,
             context: genesis.context(),
             validator,
-            keys: KeyPointCache::default(),
             pending: Vec::new(),
         })
     }
@@ -270,7 +267,7 @@ impl Chain {
         };
 
         let block = Block::sign(header, transactions, &self.context, &self.validator);
-        let execution = execute_with(&self.state, &block, &self.keys)?;
+        let execution = execute(&self.state, &block)?;
         Ok((block, execution))
     }
 }
