@@ -22,6 +22,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, Capabilities, NodeId};
 use mesh30k_membership::join::Registrar;
+use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_models_core::calls::agent_name_of;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
@@ -175,7 +176,11 @@ impl AttachService {
     /// # Errors
     /// Returns [`AttachError`] if the name is in use, a value is out of range, or the agent cannot
     /// be registered or saved.
-    pub async fn attach(&self, declared: Declaration) -> Result<AttachAnswer, AttachError> {
+    pub async fn attach(
+        &self,
+        mesh: &MeshHandle,
+        declared: Declaration,
+    ) -> Result<AttachAnswer, AttachError> {
         // An agent spends before its caller pays, and strangers can create any number of accounts
         // to exploit that.
         let allows_strangers = declared.allow.allows_anyone()
@@ -193,13 +198,14 @@ impl AttachService {
             .sum();
         validate(&declared, SLOTS_MAX.saturating_sub(slots))?;
 
+        let quarantined = mesh.sectors().registry().quarantined();
         let agent = if declared.takes_calls() {
-            self.choose_agent_id(&mut registrar, &declared, &registrations)
+            self.choose_agent_id(&mut registrar, &declared, &registrations, &quarantined)
                 .await?
         } else {
             first_id(
                 &self
-                    .choose_subscriber_ids(&mut registrar, group, &registrations)
+                    .choose_subscriber_ids(&mut registrar, group, &registrations, &quarantined)
                     .await?,
             )?
         };
@@ -222,7 +228,11 @@ impl AttachService {
     ///
     /// # Errors
     /// As for [`Self::attach`].
-    pub async fn attach_group(&self, group: Vec<Declaration>) -> Result<GroupAnswer, AttachError> {
+    pub async fn attach_group(
+        &self,
+        mesh: &MeshHandle,
+        group: Vec<Declaration>,
+    ) -> Result<GroupAnswer, AttachError> {
         within("agents.length", group.len() as u64, 1, MAX_AGENTS_PER_HOST)?;
         for declared in &group {
             validate(declared, SLOTS_MAX)?;
@@ -233,8 +243,9 @@ impl AttachService {
 
         let mut registrar = self.registrar.lock().await;
         let mut registrations = self.registrations_beside(&group)?;
+        let quarantined = mesh.sectors().registry().quarantined();
         let agents = self
-            .choose_subscriber_ids(&mut registrar, &group, &registrations)
+            .choose_subscriber_ids(&mut registrar, &group, &registrations, &quarantined)
             .await?;
 
         let token = tokens::fresh()?;
@@ -391,12 +402,14 @@ impl AttachService {
     }
 
     /// Chooses an agent id. The first choice is the id previously used under this name. The second
-    /// is an unused id without saved state. Otherwise a new id is registered.
+    /// is an unused id with neither saved state nor a quarantine.
+    /// Otherwise a new id is registered.
     async fn choose_agent_id(
         &self,
         registrar: &mut Registrar,
         declared: &Declaration,
         taken: &[AttachedRegistration],
+        quarantined: &BTreeSet<AgentId>,
     ) -> Result<AgentId, AttachError> {
         let checkpoints = self.attached.checkpoints();
         let taken: BTreeSet<AgentId> = taken
@@ -440,7 +453,7 @@ impl AttachService {
             return Err(AttachError::Registration(reason.to_owned()));
         }
 
-        let blank = free.into_iter().find(|agent| {
+        let blank = free.difference(quarantined).copied().find(|agent| {
             checkpoints
                 .content(*agent)
                 .is_some_and(|it| it.state.is_empty())
@@ -494,13 +507,20 @@ impl AttachService {
         registrar: &mut Registrar,
         group: &[Declaration],
         taken: &[AttachedRegistration],
+        quarantined: &BTreeSet<AgentId>,
     ) -> Result<Vec<AgentId>, AttachError> {
+        // A subscriber that is replaced keeps its id, but no other one inherits a quarantine.
+        let mut unavailable = quarantined.clone();
+        for row in self.attached.rows() {
+            unavailable.remove(&row.agent);
+        }
+        unavailable.extend(taken.iter().map(|registration| registration.agent));
+
         let mut known_ids = self.ids_with(None)?;
-        let taken: BTreeSet<AgentId> = taken
-            .iter()
-            .map(|registration| registration.agent)
-            .collect();
-        let mut free = self.attached.checkpoints().unnamed(&known_ids - &taken);
+        let mut free = self
+            .attached
+            .checkpoints()
+            .unnamed(&known_ids - &unavailable);
 
         while free.len() < group.len() {
             let capabilities = Capabilities::ATTACHED.union(Capabilities::ACTUATE);
@@ -514,7 +534,10 @@ impl AttachService {
                 .await?;
             known_ids.extend(added);
             // After a lost fork, the ledger hands out the ids of other agents again.
-            free = self.attached.checkpoints().unnamed(&known_ids - &taken);
+            free = self
+                .attached
+                .checkpoints()
+                .unnamed(&known_ids - &unavailable);
         }
 
         let replaced = self

@@ -52,10 +52,14 @@ async fn attach(
     State(state): State<ApiState>,
     Body(declared): Body<Declaration>,
 ) -> Answer<AttachAnswer> {
-    let service = &state.member()?.attach_service;
+    let member = state.member()?;
+    let service = &member.attach_service;
     let name = declared.name;
     let limit = declared.spend_uftns;
-    let attached = service.attach(declared).await.map_err(refusal)?;
+    let attached = service
+        .attach(&member.mesh, declared)
+        .await
+        .map_err(refusal)?;
     if let Err(error) = state.tokens().set_agent_limit(name, limit) {
         service
             .detach(name)
@@ -71,9 +75,13 @@ async fn attach_group(
     State(state): State<ApiState>,
     Body(group): Body<GroupDeclaration>,
 ) -> Answer<GroupAnswer> {
-    let service = &state.member()?.attach_service;
+    let member = state.member()?;
+    let service = &member.attach_service;
     let names: Vec<AgentName> = group.agents.iter().map(|declared| declared.name).collect();
-    let attached = service.attach_group(group.agents).await.map_err(refusal)?;
+    let attached = service
+        .attach_group(&member.mesh, group.agents)
+        .await
+        .map_err(refusal)?;
 
     // An earlier agent with one of these names may have had a spending limit.
     for name in names {

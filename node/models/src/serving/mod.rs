@@ -486,7 +486,11 @@ impl Shared {
             )));
         }
 
-        let answer = self.agents.attach(declared).await.map_err(refused)?;
+        let answer = self
+            .agents
+            .attach(&self.services.mesh, declared)
+            .await
+            .map_err(refused)?;
         let log = self.logs.lock().remove(name.as_str()).unwrap_or_default();
         self.logs.lock().insert(name.to_string(), log.clone());
         let attached = self.services.attached.clone();

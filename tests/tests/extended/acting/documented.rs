@@ -87,6 +87,20 @@ fn check_subscriber(late_max_us: i64) {
 
     crate::conflicts::quarantine(&mesh, 1, lamp.agent);
     wait_for_miss(&shell, &lamp.agent.to_string(), "quarantined");
+
+    // No later agent inherits a quarantine with a reused id.
+    let owner = node.as_owner().unwrap();
+    for (name, kind) in [("door", "--on-event"), ("plain", "--slots=1")] {
+        let first: AttachedRow = owner.get(&format!("/v1/agents/{name}")).unwrap();
+        crate::conflicts::quarantine(&mesh, 1, first.agent);
+        shell.run_ok(&format!("agent detach {name}"));
+
+        let name = format!("next-{name}");
+        let program = shell.start(&["agent", "attach", &name, kind, "--no-trial", "--", "true"]);
+        program.wait_for("is ready");
+        let next: AttachedRow = owner.get(&format!("/v1/agents/{name}")).unwrap();
+        assert_ne!(next.agent, first.agent, "{name}");
+    }
 }
 
 /// Repeats a broadcast to `agent` until the report gives `reason` for its miss.
