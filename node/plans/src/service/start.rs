@@ -243,8 +243,8 @@ impl Shared {
             let name = &action.name;
             let Some(available) = current.iter().find(|it| it.name == *name) else {
                 return Err(Failure::absent(format!(
-                    "the tool {name} is gone; attach its MCP server with \
-                     `mesh30k agent attach --mcp`"
+                    "the tool {name} is not available; wait until its MCP server has started, \
+                     or attach that with `mesh30k agent attach --mcp`"
                 )));
             };
             if (&available.version, &available.tool) != (&action.version, &action.tool) {

@@ -193,7 +193,7 @@ fn changed_tool_needs_a_new_approval(scene: &Scene) {
     let plan = scene.submit("shop.buy(count=1);");
     scene.approve(&plan);
     post(&scene.owner, "/v1/agents/shop/detach", &json!({}));
-    scene.cannot_run(&plan, "the tool shop.buy is gone");
+    scene.cannot_run(&plan, "the tool shop.buy is not available");
     attach(scene, "shop", &tools("integer"));
     scene.cannot_run(&plan, "the schema of shop.buy has changed");
 }
