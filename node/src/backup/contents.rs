@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use mesh30k_agents::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR, REPLICA_DIR};
-use mesh30k_home::config::datadir::{CONFIG_FILE, GENESIS_FILE, LOG_FILE, UNUSED_TOKENS_DIR};
+use mesh30k_home::config::datadir::{
+    CONFIG_FILE, GENESIS_FILE, LOG_FILE, PREVIOUS_LOG_FILE, UNUSED_TOKENS_DIR,
+};
 use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_platform::files::{TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_runtime::losses;
@@ -29,6 +31,7 @@ const LEFT_OUT: &[&str] = &[
     "db_made",
     "lock",
     LOG_FILE,
+    PREVIOUS_LOG_FILE,
     losses::FILE,
     "lost+found",
     "machine.json",

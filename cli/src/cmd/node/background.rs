@@ -12,7 +12,8 @@ use std::{env, thread};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_home::config::Origin;
-use mesh30k_home::config::datadir::LOG_FILE;
+use mesh30k_home::config::datadir::{LOG_FILE, PREVIOUS_LOG_FILE};
+use mesh30k_platform::files::if_present;
 use mesh30k_runtime::clock::monotonic;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -41,7 +42,10 @@ impl BackgroundNode {
         if layers(Some(config.as_path()), &settings)?.origin("log.level") == Origin::Default {
             settings.push("log.level=warn".to_owned());
         }
+
         let log = folder.path().join(LOG_FILE);
+        if_present(fs::rename(&log, folder.path().join(PREVIOUS_LOG_FILE)))
+            .with_context(|| format!("cannot rename {}", log.display()))?;
         let output =
             File::create(&log).with_context(|| format!("cannot create {}", log.display()))?;
 

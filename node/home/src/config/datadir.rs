@@ -39,8 +39,10 @@ pub const CONFIG_FILE: &str = "node.toml";
 pub const GENESIS_FILE: &str = "genesis.json";
 /// Name of the network file that a node has joined with.
 pub const NETWORK_FILE: &str = "network.json";
-/// The file in the data directory that gets the output of a background node. Each start empties it.
+/// The file in the data directory that gets the output of a background node.
 pub const LOG_FILE: &str = "node.log";
+/// Each start moves [`LOG_FILE`] here, so that a restart does not erase the cause of a crash.
+pub const PREVIOUS_LOG_FILE: &str = "node.log.1";
 /// The folder in the founder's data directory that has one empty file for each unused validator
 /// token.
 pub const UNUSED_TOKENS_DIR: &str = "validator-tokens";

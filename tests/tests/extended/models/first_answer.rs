@@ -108,6 +108,11 @@ fn one_command_starts_a_node_downloads_a_model_and_answers() {
         assert_eq!(hub.downloads(), 2);
         assert!(shell.run_ok("node stop").contains("has stopped"));
     }
+    let previous_log = machine.in_terminal("find ~ -name node.log.1", "");
+    assert!(
+        previous_log.stdout.contains("node.log.1"),
+        "{previous_log:?}"
+    );
 }
 
 #[test]
