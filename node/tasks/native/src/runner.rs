@@ -43,7 +43,7 @@ use crate::protocol::{
     NativeExecution, RunUsage, Server, TreeSource,
 };
 use crate::snapshot::{Checkpointing, Staging};
-use crate::{program_age, view};
+use crate::{environment, program_age, view};
 
 /// The variables from which numerical libraries take their number of threads.
 const THREAD_VARIABLES: [&str; 7] = [
@@ -479,6 +479,7 @@ impl Runner {
                 if launch.connectivity.is_interactive() && launch.connectivity.ranks.is_none() {
                     packages::allow_additions(&prefix, &mut launch);
                 }
+                launch.environment_difference = environment::difference(&prefix);
                 activate(&prefix, &machine.search_path, &mut launch);
                 launch.access.readable.push(HostPath(prefix));
             }
@@ -594,6 +595,7 @@ impl Runner {
             task: None,
             has_broker: machine.features.can_broker_connections,
             environment_inode: None,
+            environment_difference: None,
             image: None,
             links: Vec::new(),
             logs: HostPath(dir.clone()),

@@ -108,11 +108,17 @@ fn job_gets_the_installed_environment() {
 
     succeeds(&ana, "mesh30k run --project -- sh -c .venv/bin/lab");
     succeeds(&ana, "mesh30k run -- .venv/bin/lab");
+
     let list_empty_dir = "import os, sys; assert not os.listdir(sys.prefix + '/share/tables')";
     succeeds(
         &ana,
         &format!("mesh30k run --project -- python -c \"{list_empty_dir}\""),
     );
+
+    let other_patch = r"sed -i 's/^\(version_info = 3.[0-9]*\).*/\1.99/' .venv/pyvenv.cfg";
+    succeeds(&ana, other_patch);
+    let run = "mesh30k run --project -- true";
+    exits(&ana, 0, run, &["was created with 3.", ".99"]);
 }
 
 #[track_caller]

@@ -132,7 +132,9 @@ impl Prefix {
         let mut versions = (0..=u8::MAX).map(|minor| PythonVersion { minor });
         let python = python_version(&interpreter).filter(has_site);
         let Some(python) = python.or_else(|| versions.rfind(has_site)) else {
-            bail!("it has no lib/python3.N/site-packages; hosts provide only the standard CPython");
+            bail!(
+                "it has no lib/python3.N/site-packages; hosts provide only the standard CPython 3"
+            );
         };
 
         Ok(Some(Site {
@@ -153,11 +155,12 @@ impl Prefix {
         }
     }
 
-    /// Returns a hash that changes whenever a conda package, a file in `listing` or one of the
-    /// `requested` paths in the environment does.
-    pub(super) fn fingerprint(&self, listing: &Listing, requested: &[PathBuf]) -> io::Result<Hash> {
+    /// Returns a hash that changes whenever `pyvenv.cfg`, a conda package, a file in `listing` or
+    /// one of the `requested` paths in the environment does.
+    pub(super) fn fingerprint(&self, listing: &Listing, requested: &[PathBuf]) -> Result<Hash> {
         let records = self.list(&[&format!("{CONDA_META}/")])?;
         let mut hasher = blake3::Hasher::new();
+        hasher.update(&read_if_present(&self.dir.join(PYVENV))?.unwrap_or_default());
         for (path, stamp) in listing.iter().chain(&records) {
             stamp.hash(path, &mut hasher);
         }
@@ -269,6 +272,18 @@ pub(super) fn record_hash(content: &[u8]) -> String {
 }
 
 impl Site<'_> {
+    /// Returns the patch release with which a virtual environment was created.
+    pub(super) fn python_patch(&self) -> Option<u8> {
+        let settings = fs::read_to_string(self.prefix.join(PYVENV)).ok()?;
+        // venv writes `version`, and uv and virtualenv write `version_info`.
+        let version = settings.lines().find_map(|line| {
+            let (key, value) = line.split_once(" = ")?;
+            matches!(key, "version" | "version_info").then_some(value)
+        })?;
+        let rest = version.strip_prefix(&format!("{}.", self.python))?;
+        rest.split('.').next()?.parse().ok()
+    }
+
     /// Returns the packages that have a `RECORD`, except those among conda's files.
     pub(super) fn packages(&self, of_conda: &BTreeSet<String>) -> Result<Vec<Package>> {
         let mut packages: BTreeMap<String, Package> = BTreeMap::new();

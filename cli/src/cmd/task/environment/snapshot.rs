@@ -190,6 +190,8 @@ pub(super) fn take(
     snapshot.lock.pip = Some(PipLock {
         python: site.python,
         python_patch_min: patches.max().unwrap_or(0),
+        // The user has not chosen the Python with which a copy was built.
+        python_patch: site.python_patch().filter(|_| copied.is_none()),
         wheels,
     });
     Ok(snapshot)

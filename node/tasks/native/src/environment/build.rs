@@ -2,10 +2,11 @@
 //! packages.
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use mesh30k_types::failure::Failure;
-use mesh30k_types::output::Exit;
 
 use super::cache::{self, PREFIX};
 use super::lock::{Lock, PipLock};
@@ -17,6 +18,9 @@ use crate::protocol::InputTree;
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 /// The directory for a Python that the host lacks, relative to the prefix.
 const BASE_PYTHON: &str = ".python";
+/// The file in the prefix that says how the environment differs from the requester's.
+const DIFFERENCE_FILE: &str = ".mesh30k-difference";
+const DIFFERENCE_BYTES_MAX: u64 = 256;
 
 /// Copies the wheels that the requester has sent to where the requirements file names them.
 pub(super) async fn copy_wheels(
@@ -75,7 +79,7 @@ pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failur
 /// Creates a virtual environment and installs the wheels. uv runs the environment's interpreter, so
 /// that must not come from a peer's conda packages.
 async fn install_wheels(session: &Session, pip: &PipLock, prefix: &str) -> Result<(), Failure> {
-    let python = base_python(session, pip, prefix).await?;
+    let (python, patch) = base_python(session, pip, prefix).await?;
     session
         .download(
             Manager::Uv,
@@ -89,6 +93,17 @@ async fn install_wheels(session: &Session, pip: &PipLock, prefix: &str) -> Resul
             ],
         )
         .await?;
+
+    if let Some(wanted) = pip.python_patch.filter(|wanted| *wanted != patch) {
+        let version = pip.python;
+        let difference = format!(
+            "the job has Python {version}.{patch}, but your environment was created with \
+             {version}.{wanted}"
+        );
+        let name = format!("{prefix}/{DIFFERENCE_FILE}");
+        session.write(&name, &difference).await?;
+    }
+
     session
         .write("requirements.txt", &pip.requirements_file())
         .await?;
@@ -109,29 +124,53 @@ async fn install_wheels(session: &Session, pip: &PipLock, prefix: &str) -> Resul
     session.download(Manager::Uv, &args).await
 }
 
-/// Returns the path of a Python that is recent enough for the wheels.
-async fn base_python(session: &Session, pip: &PipLock, prefix: &str) -> Result<String, Failure> {
-    let PipLock {
-        python: version,
-        python_patch_min: patch,
-        ..
-    } = pip;
+/// Returns the path of a Python that is recent enough for the wheels, and its patch release.
+async fn base_python(
+    session: &Session,
+    pip: &PipLock,
+    prefix: &str,
+) -> Result<(String, u8), Failure> {
+    let version = pip.python;
+    let patch_min = pip.python_patch_min;
     let python_dir = format!("{prefix}/{BASE_PYTHON}");
     let python = session
         .trusted_python(&version.to_string(), &python_dir)
         .await?;
+    let patch = patch_release(session, &python).await?;
     // A Python that was just installed from conda-forge has the latest patch release.
-    if *patch == 0 || python.starts_with(&python_dir) {
-        return Ok(python);
+    if patch >= patch_min || python.starts_with(&python_dir) {
+        return Ok((python, patch));
     }
 
-    let check = format!("import sys; sys.exit(sys.version_info.micro < {patch})");
-    let checked = session.offline((&python).into(), &["-c", &check]).await?;
-    if checked.exit == Exit::Code(0) {
-        return Ok(python);
+    let range = format!(">={version}.{patch_min},<{version}.999");
+    let python = session.trusted_python(&range, &python_dir).await?;
+    let patch = patch_release(session, &python).await?;
+    Ok((python, patch))
+}
+
+async fn patch_release(session: &Session, python: &str) -> Result<u8, Failure> {
+    let script = "import sys; print(sys.version_info.micro)";
+    let output = session
+        .offline("/usr/bin/env".into(), &[python, "-c", script])
+        .await?;
+    let printed = String::from_utf8_lossy(&output.stdout);
+    printed.trim().parse().map_err(|_| {
+        Failure::failed(format!(
+            "{python} does not start on the host: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ))
+    })
+}
+
+/// Returns how the environment in `prefix` differs from the requester's, if it does.
+pub(crate) fn difference(prefix: &Path) -> Option<String> {
+    // A package may have replaced the file.
+    let path = prefix.join(DIFFERENCE_FILE);
+    let file = path.symlink_metadata().ok()?;
+    if !file.is_file() || file.len() > DIFFERENCE_BYTES_MAX {
+        return None;
     }
-    let range = format!(">={version}.{patch},<{version}.999");
-    session.trusted_python(&range, &python_dir).await
+    fs::read_to_string(path).ok()
 }
 
 async fn install_conda(session: &Session, lock: &Lock, prefix: &str) -> Result<(), Failure> {

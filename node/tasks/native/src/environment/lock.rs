@@ -32,6 +32,9 @@ pub struct PipLock {
     /// The oldest patch release of that Python which all wheels accept.
     #[serde(default)]
     pub python_patch_min: u8,
+    /// The patch release in the requester's virtual environment. A host with another one warns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub python_patch: Option<u8>,
     pub wheels: Vec<Wheel>,
 }
 
@@ -170,6 +173,7 @@ impl PipLock {
         Ok(Self {
             python,
             python_patch_min: 0,
+            python_patch: None,
             wheels: wheels.collect::<Result<_, LockError>>()?,
         })
     }
@@ -288,7 +292,7 @@ mod tests {
     proptest! {
         #[test]
         fn accepted_wheel_is_one_pinned_requirement(name in "[a-f./ \n@$#-]{0,4}", version in "[0-9. ;\n*/]{0,4}") {
-            let pip = PipLock { python: PYTHON, python_patch_min: 0, wheels: vec![Wheel { name, version, sha256: vec!["a".repeat(64)], is_sent: false }] };
+            let pip = PipLock { python: PYTHON, python_patch_min: 0, python_patch: None, wheels: vec![Wheel { name, version, sha256: vec!["a".repeat(64)], is_sent: false }] };
             if is_accepted(&Lock { conda: Vec::new(), pip: Some(pip.clone()) }) {
                 let file = pip.requirements_file();
                 prop_assert!(!file.contains(['/', '@', '$', '*', ';', '#']));

@@ -62,8 +62,8 @@ pub(super) struct Sandbox {
     ranking: Ranking,
     /// Whether the last program ended by itself, within its limits.
     has_ended_normally: bool,
-    /// A warning that the next part prints. It concerns all parts, so they need not repeat it.
-    warning: Option<String>,
+    /// The warnings that the next part prints. They concern all parts, which need not repeat them.
+    warnings: Vec<String>,
 }
 
 impl Sandbox {
@@ -76,7 +76,7 @@ impl Sandbox {
             init: None,
             ranking,
             has_ended_normally: false,
-            warning: None,
+            warnings: Vec::from_iter(launch.environment_difference.clone()),
         })
     }
 
@@ -110,7 +110,8 @@ impl Sandbox {
                     &mut host.secrets,
                 )?
                 .with_data_set_links(launch);
-                self.warning = place_work_dir(launch, &exposure, &mut self.workspace);
+                let misplaced = place_work_dir(launch, &exposure, &mut self.workspace);
+                self.warnings.extend(misplaced);
                 let init = start_init(launch, &exposure, &mut self.workspace, host, channel)?;
                 self.init.insert(init)
             }
@@ -133,7 +134,7 @@ impl Sandbox {
         };
 
         wait_until_wanted(launch, channel)?;
-        if let Some(warning) = self.warning.take() {
+        for warning in self.warnings.drain(..) {
             let [_, stderr] = &mut logs;
             stderr.append(format!("mesh30k: warning: {warning}\n").as_bytes())?;
         }
