@@ -216,10 +216,12 @@ impl Shell {
             .stdout(file(out))
             .stderr(file(err))
             .current_dir(&self.home);
-        for (name, _) in
-            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MESH30K_"))
-        {
-            command.env_remove(name);
+        // The tester's settings of OpenBLAS would make a local result differ from that of a job.
+        for (name, _) in std::env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("MESH30K_") || text.starts_with("OPENBLAS_") {
+                command.env_remove(name);
+            }
         }
         command
             .env("HOME", &self.home)

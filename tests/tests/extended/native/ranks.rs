@@ -98,11 +98,7 @@ fn mpi_torchrun_and_dask_give_the_single_machine_result() {
     assert_eq!(long(&ana, block(GUIDE, "sh mpi.sh ./allreduce")), local);
 
     write(&ana, "train.py", include_str!("data_parallel.py"));
-    // Like a job, this must not get the tester's variables. OPENBLAS_CORETYPE changes the weights.
-    let local = long(
-        &ana,
-        r#"env -i PATH="$PATH" torchrun --nproc-per-node 3 train.py"#,
-    );
+    let local = long(&ana, "torchrun --nproc-per-node 3 train.py");
     assert!(local.starts_with("weights"), "{local}");
     assert_eq!(long(&ana, block(GUIDE, "torchrun")), local);
 
