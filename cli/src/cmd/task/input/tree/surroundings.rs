@@ -22,9 +22,10 @@ const LOCALE_COMMANDS: &str = "sort ls join comm order factor";
 /// A host sets these, or they describe the login session. `*` stands for any ending.
 const MACHINE_VARIABLES: &str = "PATH HOME USER LOGNAME PWD OLDPWD TMPDIR SHELL SHLVL TERM \
     HOSTNAME TZ LANG LC_* XDG_* CONDA_* VIRTUAL_ENV MESH30K_* CUDA_VISIBLE_DEVICES _";
-/// Tools read these without being told.
+/// Tools and numerical libraries read these without being told.
 const TOOL_VARIABLES: &str = "PYTHONPATH PYTHONHASHSEED PYTHONOPTIMIZE PYTHONWARNINGS \
-    PYTEST_ADDOPTS R_LIBS* CC CXX CFLAGS CXXFLAGS CPPFLAGS LDFLAGS MAKEFLAGS SOURCE_DATE_EPOCH";
+    PYTEST_ADDOPTS R_LIBS* CC CXX CFLAGS CXXFLAGS CPPFLAGS LDFLAGS MAKEFLAGS SOURCE_DATE_EPOCH \
+    OPENBLAS_* MKL_* OMP_*";
 const FILES_MAX: usize = 2_000;
 const FILE_BYTES_MAX: u64 = 256 << 10;
 const NAMES_MAX: usize = 12;
@@ -178,5 +179,12 @@ mod tests {
                 "{code}: {text}"
             );
         }
+    }
+
+    #[test]
+    fn setting_of_a_numerical_library_is_named_although_no_code_mentions_it() {
+        let unsent = BTreeMap::from([("OPENBLAS_CORETYPE".to_owned(), "Haswell".to_owned())]);
+        let text = notices(&LocalTree::new(), &[], &unsent).join("\n");
+        assert!(text.contains("OPENBLAS_CORETYPE"), "{text}");
     }
 }
