@@ -80,7 +80,8 @@ def train(model, tokenizer, examples, options):
     trainer = Trainer(model, arguments, data_collator=DataCollatorForSeq2Seq(tokenizer), train_dataset=examples)
     if not numpy.isfinite(trainer.train().training_loss):
         sys.exit(f"the training has diverged; use a lower --learning-rate than {options.learning_rate}")
-    trainer.save_model()
+    # `trainer.save_model` would add the chat template, which is code, and a plan writes only data into a project.
+    trainer.model.save_pretrained("out/adapter")
     losses = [f"{entry['step']},{entry['loss']:.4f}\n" for entry in trainer.state.log_history if "loss" in entry]
     Path("out/loss.csv").write_text("step,loss\n" + "".join(losses))
     return model.merge_and_unload()
