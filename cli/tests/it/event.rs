@@ -61,9 +61,10 @@ fn interrupt_starting_event(node: &FakeNode, home: &Path) -> Child {
             .recv_timeout(REQUEST_WAIT)
             .expect("the event must be cancelled");
         if path.ends_with("/cancel") {
-            return command;
+            break;
         }
     }
+    command
 }
 
 #[test]
