@@ -2,8 +2,6 @@
 //! packages.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use mesh30k_types::failure::Failure;
@@ -13,14 +11,12 @@ use super::lock::{Lock, PipLock};
 use super::owner::Manager;
 use super::session::{Session, require_success};
 use crate::protocol::InputTree;
+use crate::runner::DIFFERENCE_FILE;
 
 /// Maximum duration of one call of a tool. It allows 4 GiB of packages at 5 Mbit/s.
 pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 /// The directory for a Python that the host lacks, relative to the prefix.
 const BASE_PYTHON: &str = ".python";
-/// The file in the prefix that says how the environment differs from the requester's.
-const DIFFERENCE_FILE: &str = ".mesh30k-difference";
-const DIFFERENCE_BYTES_MAX: u64 = 256;
 
 /// Copies the wheels that the requester has sent to where the requirements file names them.
 pub(super) async fn copy_wheels(
@@ -160,17 +156,6 @@ async fn patch_release(session: &Session, python: &str) -> Result<u8, Failure> {
             String::from_utf8_lossy(&output.stderr).trim()
         ))
     })
-}
-
-/// Returns how the environment in `prefix` differs from the requester's, if it does.
-pub(crate) fn difference(prefix: &Path) -> Option<String> {
-    // A package may have replaced the file.
-    let path = prefix.join(DIFFERENCE_FILE);
-    let file = path.symlink_metadata().ok()?;
-    if !file.is_file() || file.len() > DIFFERENCE_BYTES_MAX {
-        return None;
-    }
-    fs::read_to_string(path).ok()
 }
 
 async fn install_conda(session: &Session, lock: &Lock, prefix: &str) -> Result<(), Failure> {

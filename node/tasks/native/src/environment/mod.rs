@@ -47,7 +47,6 @@ use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment, EnvironmentKind}
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-pub(crate) use self::build::difference;
 use self::cache::Cache;
 pub use self::cache::{CacheLease, Caches, Prefix};
 pub use self::glibc::glibc_minor;
