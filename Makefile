@@ -150,7 +150,7 @@ extended-tools:
 .PHONY: verify
 verify: ## check format, lints, rustdoc and the rules for dependencies
 	@$(STAGE) format cargo fmt --all --check
-	@$(STAGE) 'dependency rules' .tools/light-crates.sh
+	@$(STAGE) 'dependency rules' .tools/dependency-rules.sh
 	@$(STAGE) cargo-deny .tools/deny.sh
 	@$(STAGE) clippy $(MAKE) --no-print-directory lint
 	@# Naming an example enables dev-dependencies, so features resolve as they did for clippy and nothing is checked twice.
