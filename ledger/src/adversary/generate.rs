@@ -96,8 +96,16 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Returns the step with new values for some of its fields.
+    /// Returns the step with other references, or with new values for some of its fields.
     pub(super) fn mutate(&mut self, step: &Step) -> Step {
+        if self.rng.random_ratio(1, 3) {
+            let mut retargeted = step.clone();
+            self.retarget(&mut retargeted.op);
+            if retargeted.op != step.op {
+                return retargeted;
+            }
+        }
+
         let (_, schema) = table().find(|(kind, _)| *kind == step.kind()).unwrap();
         let donor = self.value(schema);
         let mut step = step.clone();
@@ -121,6 +129,21 @@ impl<'a> Generator<'a> {
             }
             (value, donor) if self.rng.random_ratio(1, rate) => *value = donor,
             _ => {}
+        }
+    }
+
+    /// Points each reference to an executed step at a random step of the same operation, for
+    /// example at another listing. A freshly generated id rarely names a record of the right type.
+    fn retarget(&mut self, value: &mut Value) {
+        let steps = self.world.history.iter().map(|(step, _)| step);
+        let named = steps.filter(|step| !step.name.is_empty());
+        if let Some(target) = named.clone().find(|step| *value == step.name) {
+            let similar = named.filter(|step| step.kind() == target.kind());
+            *value = json!(similar.choose(self.rng).unwrap().name);
+        }
+
+        for (_, field) in value.as_object_mut().into_iter().flatten() {
+            self.retarget(field);
         }
     }
 
