@@ -29,7 +29,8 @@ pub const INLINE_BYTES_MAX: u64 = 64 << 10;
 /// How long a result waits to be collected, and how long a run continues for a silent requester: 7
 /// days.
 pub const KEEP_MS: u64 = 7 * 24 * 3_600_000;
-/// Maximum number of one person's free runs in progress on a host.
+/// Maximum number of one person's free runs in progress on a host. A task may order this many short
+/// runs at once, so no other limit of an idle host may be lower.
 pub const IN_PROGRESS_MAX: usize = 224;
 
 /// What a host is asked to do.

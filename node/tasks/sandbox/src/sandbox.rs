@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::host::queue::Claim;
+use mesh30k_tasks_core::order::IN_PROGRESS_MAX;
 use mesh30k_types::blob::Tree;
 use mesh30k_types::job::JobError;
 use mesh30k_types::native::Capacity;
@@ -94,11 +95,14 @@ impl Sandbox {
             ..machine
         };
 
+        // A distant requester needs as many queued runs on a small machine as on a large one.
+        let shared_waiting_max = (machine.cpus as usize * WAITING_PER_SLOT).max(IN_PROGRESS_MAX);
+
         Ok(Self {
             launcher: Launcher::new(&settings.worker)?,
             compiler: Compiler::new(&settings.cache_dir, parallel * WAITING_PER_SLOT)?,
             own: Pool::new(own, Capacity::default(), parallel * WAITING_PER_SLOT),
-            shared: Pool::new(machine, offered, machine.cpus as usize * WAITING_PER_SLOT),
+            shared: Pool::new(machine, offered, shared_waiting_max),
             is_machine_busy: AtomicBool::new(false),
             parked: Semaphore::new(parallel * PARKED_PER_SLOT),
         })

@@ -417,6 +417,21 @@ fn limits_apply_per_requester() {
 }
 
 #[test]
+fn small_host_takes_all_paid_runs_that_one_task_may_order() {
+    let mut table = Table::with_runs(0);
+    let job = Terms {
+        billing: Billing::Paid {
+            account: ACCOUNT,
+            limit: PRICE,
+            is_job: true,
+        },
+        ..FREE
+    };
+    assert!((0..IN_PROGRESS_MAX).all(|part| table.order(part, job)));
+    assert!(!table.order(IN_PROGRESS_MAX, job));
+}
+
+#[test]
 fn runs_with_many_arguments_take_several_places() {
     let mut table = Table::with_runs(0);
     let large = Terms {

@@ -6,6 +6,7 @@ use mesh30k_ledger::types::Purpose;
 use mesh30k_platform::launch::{BootTimeUs, Progress};
 use mesh30k_sandbox::{FUEL_SLICE, FuelMeter, Load, Run, SandboxError};
 use mesh30k_tasks_core::host::queue::GivingWay;
+use mesh30k_tasks_core::order::IN_PROGRESS_MAX;
 use mesh30k_types::output::Exit;
 
 use crate::host::{Host, import, until};
@@ -171,6 +172,25 @@ async fn luxury_job_is_stopped_or_suspended_for_an_ordinary_one() {
         let is_stopped = matches!(error, Some(SandboxError::Displaced(_)));
         assert_eq!(is_stopped, giving_way == GivingWay::Restart, "{error:?}");
     }
+}
+
+#[tokio::test]
+async fn small_host_queues_all_runs_that_one_task_may_order() {
+    let host = Host::new();
+    host.run(host.toolbox("true")).await;
+    let foreign = || Run {
+        is_foreign: true,
+        ..host.toolbox("loop")
+    };
+
+    let mut runs: Vec<_> = (0..IN_PROGRESS_MAX)
+        .map(|_| Box::pin(host.sandbox.run(foreign())))
+        .collect();
+    for run in &mut runs {
+        start(run).await;
+    }
+    let load = host.sandbox.foreign_load();
+    assert_eq!((load.running + load.waiting) as usize, IN_PROGRESS_MAX);
 }
 
 /// Polls a future once, and expects it not to finish.

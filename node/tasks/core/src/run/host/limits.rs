@@ -24,7 +24,8 @@ pub(in crate::run) const FREE_RUNS_MAX: usize = 1_024;
 const PAID_RUNS_MAX: usize = 512;
 /// Maximum number of paid runs of all requesters together.
 const ALL_PAID_RUNS_MAX: usize = 2_048;
-/// Number of places for one requester's paid jobs in progress, per sandbox slot.
+/// Number of places for one requester's paid jobs in progress, per sandbox slot. A small host has
+/// [`IN_PROGRESS_MAX`].
 const PAID_PLACES_PER_SLOT: usize = 128;
 /// A requester with this many bytes of uncollected output gets no further paid runs.
 const UNPAID_BYTES_MAX: u64 = 1 << 30;
@@ -173,7 +174,9 @@ fn check_in_progress(requester: &Requester, terms: &Terms, limits: Limits) -> Re
         Billing::Paid { is_job: true, .. } => {
             let jobs = in_progress()
                 .filter(|other| matches!(other.billing, Billing::Paid { is_job: true, .. }));
-            let places_max = PAID_PLACES_PER_SLOT.saturating_mul(limits.sandbox_slots as usize);
+            let places_max = PAID_PLACES_PER_SLOT
+                .saturating_mul(limits.sandbox_slots as usize)
+                .max(IN_PROGRESS_MAX);
             if jobs.map(places).sum::<usize>() >= places_max {
                 return Err(too_many_runs());
             }
