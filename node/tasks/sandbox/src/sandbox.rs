@@ -251,9 +251,10 @@ impl Sandbox {
             match reply {
                 Reply::Progress(used) if used <= limits.fuel => {
                     run.meter.record(used);
-                    // Even at the lowest priority, one worker per core takes a noticeable share of
-                    // a large machine.
-                    if run.is_foreign && grant.park_if_wanted() {
+
+                    // The core may be wanted by a more important job, or by the owner. Even at the
+                    // lowest priority, a worker per core takes a noticeable share of a machine.
+                    if grant.park_if_wanted() {
                         process.set_suspended(true);
                         run.gate.parked_until(grant.resume()).await;
                         process.set_suspended(false);

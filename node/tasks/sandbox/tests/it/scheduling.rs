@@ -165,12 +165,15 @@ async fn luxury_job_is_stopped_or_suspended_for_an_ordinary_one() {
             until(|| meter.used() > used).await;
         };
 
-        let error = tokio::select! {
-            result = host.sandbox.run(luxury) => result.err(),
+        let end = tokio::select! {
+            result = host.sandbox.run(luxury) => Some(result),
             () = ordinary => None,
         };
-        let is_stopped = matches!(error, Some(SandboxError::Displaced(_)));
-        assert_eq!(is_stopped, giving_way == GivingWay::Restart, "{error:?}");
+        match (giving_way, end) {
+            (GivingWay::Restart, Some(Err(SandboxError::Displaced(_))))
+            | (GivingWay::Suspend, None) => {}
+            unexpected => panic!("{unexpected:?}"),
+        }
     }
 }
 
