@@ -228,7 +228,8 @@ impl Request {
         // Find the local files that the job gets.
         let current = || fs::canonicalize(".").context("cannot find the current directory");
         let project = self.job.project.then(current).transpose()?;
-        let mut mounts = Mounts::read(project.as_deref(), &self.job.mounts(), kind, &selection)?;
+        let mount_args = self.job.mounts(&self.args);
+        let mut mounts = Mounts::read(project.as_deref(), &mount_args, kind, &selection)?;
         let mut part_files = PartFiles::default();
         if Kind::JOBS.contains(&kind) && !self.args.is_empty() {
             for message in mounts.add_named(kind, &self.args, &current()?) {

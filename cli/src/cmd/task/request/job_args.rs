@@ -27,6 +27,10 @@ use crate::when::Span;
 
 const CHECKPOINT_INTERVAL_MS_DEFAULT: u64 = 600_000;
 const IDLE_TIMEOUT_MS_DEFAULT: u64 = 3_600_000;
+/// The commands that take a project's packages from [`NODE_MODULES`].
+const NODE_COMMANDS: [&str; 5] = ["node", "npm", "npx", "pnpm", "yarn"];
+const NODE_MODULES: &str = "node_modules";
+const PYTHONPATH: &str = "PYTHONPATH";
 /// The options that give a task several independent parts.
 const MANY_PARTS: [&str; 4] = ["each", "array", "split", "all"];
 
@@ -238,10 +242,22 @@ impl JobArgs {
         Ok(())
     }
 
-    /// Returns the `--mount` arguments. If the path of `--checkpoint` exists locally, it is added,
-    /// so that the job resumes from it as a local run would.
-    pub(crate) fn mounts(&self) -> Vec<MountArg> {
+    /// Returns the `--mount` arguments, and what the command line `args` would use in a local run:
+    /// the packages of a Node.js project, and the path of `--checkpoint`.
+    pub(crate) fn mounts(&self, args: &[String]) -> Vec<MountArg> {
         let mut mounts = self.mount.clone();
+
+        let runs_node = args
+            .first()
+            .is_some_and(|command| NODE_COMMANDS.contains(&command.as_str()));
+        if self.project
+            && runs_node
+            && let Some(mount) = MountArg::if_present(NODE_MODULES, self.project)
+            && !mounts.contains(&mount)
+        {
+            mounts.insert(0, mount);
+        }
+
         if let Some(path) = &self.checkpoint
             && let Some(mount) = MountArg::if_present(path, self.project)
         {
@@ -321,15 +337,20 @@ impl JobArgs {
             .collect()
     }
 
-    /// Returns the job's variables. The last `--env` for a name wins. With `--project`, `TZ`
-    /// defaults to this machine's time zone.
+    /// Returns the job's variables. The last `--env` for a name wins. A project also gets this
+    /// machine's time zone, and a `PYTHONPATH` that stays inside it.
     fn variables(&self) -> BTreeMap<String, Option<String>> {
-        let zone = self
-            .project
-            .then(time_zone)
-            .flatten()
-            .map(|zone| ("TZ".to_owned(), Some(zone)));
-        zone.into_iter().chain(self.env.iter().cloned()).collect()
+        let mut variables = BTreeMap::new();
+        if self.project {
+            for (name, value) in [("TZ", time_zone()), (PYTHONPATH, project_python_path())] {
+                if value.is_some() {
+                    variables.insert(name.to_owned(), value);
+                }
+            }
+        }
+
+        variables.extend(self.env.iter().cloned());
+        variables
     }
 
     fn limits(&self) -> Limits {
@@ -348,6 +369,18 @@ impl JobArgs {
         };
         Ok(self.limits.native()?.applied_to(default))
     }
+}
+
+/// Returns this process's `PYTHONPATH` if all of its directories are in the current one. They then
+/// have the same paths in a job with `--project`.
+fn project_python_path() -> Option<String> {
+    let list = std::env::var(PYTHONPATH).ok()?;
+    let project = std::fs::canonicalize(".").ok()?;
+    let is_inside = std::env::split_paths(&list).all(|dir| {
+        let inner = dir.strip_prefix(&project).unwrap_or(&dir);
+        inner.is_relative() && !inner.iter().any(|name| name == "..")
+    });
+    (is_inside && !list.is_empty()).then_some(list)
 }
 
 /// Takes the values of secrets from this process's environment.
