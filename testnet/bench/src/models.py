@@ -315,7 +315,8 @@ def main():
     os.environ["PATH"] = f"{cache}/mesh30k/clients/llama/bin:{os.environ['PATH']}"
     server = stand_in("--model", "bench", "--rate", RATE, "--slots", 1000)
     paths = {"direct": (f"{server}/v1", KEY), "LiteLLM": start_litellm(server)}
-    testnet = start("paid", program, "testnet", "up", "--nodes", 2, "--validators", 1, "--agents", 10)
+    # The demo delays its links, and the other paths have no delay.
+    testnet = start("paid", program, "testnet", "up", "--nodes", 2, "--validators", 1, "--agents", 10, MESH30K_HARNESS_LINK_DELAYS="")
     testnet(lambda log: "The testnet is running" in log)
     buyer, seller = (Node("paid", it["api"]) for it in json.loads((work / "paid/mesh30k/testnet.json").read_text())["nodes"])
     requester = Node.private("requester", "init", "bench")
