@@ -14,8 +14,8 @@ use crate::svg::{Anchor, Svg};
 const HEADER: &str = "| work | other system | mesh30k's time | its time | commit |";
 const TITLE: &str = "The time that mesh30k takes, relative to other systems";
 /// The logarithmic axis reaches this many doublings to each side of equal times.
-const DOUBLINGS: i32 = 4;
-const DOUBLING_PX: f64 = 48.0;
+const DOUBLINGS: i32 = 5;
+const DOUBLING_PX: f64 = 38.0;
 const WIDTH_PX: f64 = 880.0;
 const EQUAL_X_PX: f64 = 640.0;
 const TOP_PX: f64 = 68.0;
