@@ -310,6 +310,12 @@ impl Chain {
         let beside = self.directory.with_extension("synced");
         let _ = std::fs::remove_dir_all(&beside);
         let (_, target) = open(&beside);
+
+        // A new node starts from the genesis state, which the check for a fork reads.
+        let initial = genesis(self.ids.len() as u64).initial_changes().unwrap();
+        target.replace_state(&initial, None).unwrap();
+        drop(initial);
+
         let bytes = chunks.iter().map(Vec::len).sum();
         let start = Instant::now();
         let manifest = manifest
