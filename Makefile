@@ -47,8 +47,8 @@ build: ## install missing build tools (asks first) and build the development bin
 install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bin)
 	@.tools/setup.sh
 	@echo "Building an optimised mesh30k. On two cores at 2 GHz, the first build takes about 40 minutes."
-	@$(STAGE) 'optimised build' $(CARGO_STATIC) build --locked --package mesh30k --profile optimised
-	@PATH="$(USER_PATH)" .tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
+	@$(STAGE) 'optimised build' $(CARGO_STATIC) build --locked --release --package mesh30k
+	@PATH="$(USER_PATH)" .tools/install-binary.sh $(TARGET)/release/mesh30k "$(BINDIR)"
 
 .PHONY: test
 test: build-tests ## run the quick tests, which need no root, browser or model (ARGS=FILTER runs some)
@@ -89,8 +89,8 @@ release-gate: ## run fault seeds 101 to 500 and ten minutes of fuzzing; `make re
 
 .PHONY: bench
 bench: ## run a benchmark or a simulation (ARGS="registry --runs 5"; ARGS=--help lists them)
-	@$(CARGO_STATIC) build --locked --release --package mesh30k --package mesh30k-bench
-	@$(TARGET)/release/mesh30k-bench $(ARGS)
+	@$(CARGO_STATIC) build --locked --profile benchmark --package mesh30k --package mesh30k-bench
+	@$(TARGET)/benchmark/mesh30k-bench $(ARGS)
 
 .PHONY: release
 release: release-gate ## build the release of this commit for x86-64 and ARM64 Linux in target/publish (ARGS=x86_64 for one)
@@ -110,7 +110,7 @@ try-release: ## test the output of `make release` under systemd on fresh systems
 
 .PHONY: sequence
 sequence: ## run a million random ledger operations and audit after each (ARGS="STEPS SEED")
-	@cargo run --locked --release --package mesh30k-ledger --example sequence -- $(ARGS)
+	@cargo run --locked --profile benchmark --package mesh30k-ledger --example sequence -- $(ARGS)
 
 .PHONY: roots
 roots: ## check that debug and release builds compute the same state roots (ARGS="STEPS SEED")
@@ -118,7 +118,7 @@ roots: ## check that debug and release builds compute the same state roots (ARGS
 
 .PHONY: growth
 growth: ## measure disk, memory and time for ten million transfers on RocksDB (ARGS="ACCOUNTS TRANSFERS DIRECTORY MINUTES")
-	@$(CARGO_STATIC) run --locked --release --package mesh30k-chain-core --features rocksdb --example growth -- $(ARGS)
+	@$(CARGO_STATIC) run --locked --profile benchmark --package mesh30k-chain-core --features rocksdb --example growth -- $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## fuzz the decoders with libFuzzer (ARGS="MINUTES TARGET...", default: 10 minutes for all; SANITIZER=address)

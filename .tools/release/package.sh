@@ -93,7 +93,7 @@ wheel() {
 
 own=${programs[$(uname -m)]:-}
 [ -n "$own" ] || die "no binary is for $(uname -m), so none can write the man pages; add one"
-[ "$("$own" --version)" = "mesh30k $version" ] || die "$own is not mesh30k $version, the version in Cargo.toml"
+[ "$("$own" --version | cut -d ' ' -f 1,2)" = "mesh30k $version" ] || die "$own is not mesh30k $version, the version in Cargo.toml"
 mkdir -p "$out"
 [ -z "$(ls -A "$out")" ] || die "$out is not empty; delete it, or choose another folder"
 

@@ -49,8 +49,8 @@ const GROUPS: [(&str, &[&str]); 3] = [
 
 /// Parses the program's arguments, including its name. As in clap, a request for help is returned
 /// as an error.
-pub(crate) fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
-    let error = match grouped(Cli::command()).try_get_matches_from(arguments) {
+pub(crate) fn parse(arguments: &[OsString], version: &'static str) -> Result<Cli, clap::Error> {
+    let error = match grouped(Cli::command().version(version)).try_get_matches_from(arguments) {
         Ok(matches) => return Cli::from_arg_matches(&matches),
         Err(error) => error,
     };

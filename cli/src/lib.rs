@@ -171,8 +171,8 @@ enum Command {
 static ARGUMENTS: LazyLock<Vec<OsString>> = LazyLock::new(|| std::env::args_os().collect());
 
 /// Runs the command in this process's arguments, and returns its exit code. Call it before starting
-/// any thread.
-pub fn main() -> std::process::ExitCode {
+/// any thread. `version` is the text of `--version`.
+pub fn main(version: &'static str) -> std::process::ExitCode {
     // The node starts this binary as its sandbox. The worker confines itself, so it must start
     // before any thread.
     if std::env::args_os()
@@ -192,7 +192,8 @@ pub fn main() -> std::process::ExitCode {
         }
     }
 
-    let cli = match help::parse(&ARGUMENTS) {
+    let version = cmd::node::version_to_report(version);
+    let cli = match help::parse(&ARGUMENTS, version) {
         Ok(cli) => cli,
         Err(error) => {
             return match error.print() {

@@ -2,5 +2,5 @@
 //! other crates.
 
 fn main() -> std::process::ExitCode {
-    mesh30k::main()
+    mesh30k::main(mesh30k_version::version!())
 }

@@ -39,6 +39,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use self::recover::Recover;
+pub(crate) use self::update::version_to_report;
 use crate::claim::{self, Claim};
 use crate::damage;
 use crate::exit::UsageError;

@@ -111,7 +111,7 @@ mod tests {
             // `--api` keeps the help independent of the node on this machine.
             let line = format!("mesh30k --api http://localhost {name} -h");
             let words: Vec<_> = line.split(' ').map(Into::into).collect();
-            let help = parse(&words).err().unwrap().to_string();
+            let help = parse(&words, "").err().unwrap().to_string();
 
             assert!(help.lines().count() <= SCREEN_LINES, "{help}");
             let required = command.get_arguments().filter(|arg| arg.is_required_set());

@@ -86,7 +86,7 @@ impl Site {
 
     fn has(&self, version: &str) {
         assert_eq!(
-            self.does("ls -A bin; bin/mesh30k --version"),
+            self.does("ls -A bin; bin/mesh30k --version | cut -d ' ' -f 1,2"),
             format!("mesh30k\nmesh30k {version}\n")
         );
     }
@@ -281,5 +281,22 @@ fn update_and_install_script_choose_their_architecture() {
     assert!(
         code == Some(1) && error.contains("no program for armv7l-linux"),
         "{code:?}: {error}"
+    );
+}
+
+#[test]
+fn version_names_the_commit_except_to_the_update_that_staged_the_binary() {
+    let site = Site::new();
+    let printed = site.does("bin/mesh30k --version");
+    // A copy of the source without its repository has no commit to compare.
+    let (code, commit, _) = site.shell(r#"git --git-dir="$TOOLS/../../.git" rev-parse HEAD"#);
+    if code == Some(0) {
+        assert_eq!(printed, format!("mesh30k {VERSION} ({})\n", &commit[..9]));
+    }
+
+    // Every release stages the new binary under this name, and compares its whole output.
+    assert_eq!(
+        site.does("mv bin/mesh30k bin/mesh30k.part; bin/mesh30k.part --version"),
+        format!("mesh30k {VERSION}\n")
     );
 }

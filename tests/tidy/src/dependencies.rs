@@ -29,10 +29,11 @@ const PURE: [&str; 17] = [
 
 /// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure
 /// crates.
-const WITH_IO: [&str; 28] = [
+const WITH_IO: [&str; 29] = [
     "p2p",
     "node/platform",
     "cli/terminal",
+    "cli/version",
     "node/client",
     "node/runtime",
     "node/tasks/sandbox",

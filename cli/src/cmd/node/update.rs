@@ -21,6 +21,7 @@ use serde::Serialize;
 
 use self::release::{ARCHIVE, PACKAGE, Release};
 use self::swap::Swap;
+pub(crate) use self::swap::version_to_report;
 use crate::exit::UsageError;
 use crate::output::note;
 use crate::render::Output;

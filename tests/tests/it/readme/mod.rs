@@ -38,7 +38,7 @@ fn install_puts_the_binary_into_cargos_directory() {
     let root = tempfile::tempdir().unwrap();
     let target = root.path().join("target");
     write_script(
-        &target.join("optimised/mesh30k"),
+        &target.join("release/mesh30k"),
         &format!("exec '{}' \"$@\"", program().display()),
     );
     let mut commands = Commands::of(section(INSTALL));

@@ -10,6 +10,19 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use lzma_rust2::XzReader;
 use semver::Version;
 
+/// The extension of a new binary while it is tested.
+const STAGED_EXTENSION: &str = "part";
+
+/// Returns the text of `--version`. A staged binary leaves out the commit, because the update that
+/// tests it, whatever its own version, accepts only the number.
+pub(crate) fn version_to_report(full: &'static str) -> &'static str {
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    match program.extension() {
+        Some(extension) if extension == STAGED_EXTENSION => super::VERSION,
+        _ => full,
+    }
+}
+
 /// An exclusive lock for replacing an executable.
 pub(super) struct Swap<'a> {
     program: &'a Path,
@@ -36,7 +49,7 @@ impl<'a> Swap<'a> {
             TryLockError::Error(error) => refused(error),
         })?;
 
-        let staged = program.with_added_extension("part");
+        let staged = program.with_added_extension(STAGED_EXTENSION);
         fs::remove_file(&staged).ok();
         File::create_new(&staged).map_err(refused)?;
         Ok(Self {
