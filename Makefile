@@ -31,7 +31,7 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' Makefile
 
 .PHONY: up
-up: build ## build, start a local mesh and run the demo (ARGS="--nodes 20 --agents 3000")
+up: optional-tools build ## build, start a local mesh and run the demo (ARGS="--nodes 20 --agents 3000")
 	@$(MESH30K) testnet up $(ARGS)
 
 .PHONY: build
@@ -44,7 +44,7 @@ build: ## install missing build tools (asks first) and build the development bin
 	@.tools/dependency-cache.sh save
 
 .PHONY: install
-install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bin)
+install: optional-tools ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bin)
 	@.tools/setup.sh
 	@echo "Building an optimised mesh30k. On two cores at 2 GHz, the first build takes about 40 minutes."
 	@$(STAGE) 'optimised build' $(CARGO_STATIC) build --locked --release --package mesh30k
@@ -132,6 +132,10 @@ wire-fixtures: build-tests ## add samples of new message variants to this releas
 faults: ## simulate consensus and ledger under faults with 500 seeds (ARGS="FIRST COUNT", or one SEED for its trace)
 	@cargo run --locked --package mesh30k-chain-core --example faults -- $(ARGS)
 
+.PHONY: optional-tools
+optional-tools:
+	@.tools/setup.sh --optional
+
 .PHONY: build-tests
 build-tests:
 	@.tools/setup.sh --tests
@@ -150,6 +154,7 @@ extended-tools:
 .PHONY: verify
 verify: ## check format, lints, rustdoc and the rules for dependencies
 	@$(STAGE) format cargo fmt --all --check
+	@$(STAGE) scripts .tools/lint-scripts.sh
 	@$(STAGE) 'dependency rules' .tools/dependency-rules.sh
 	@$(STAGE) cargo-deny .tools/deny.sh
 	@$(STAGE) clippy $(MAKE) --no-print-directory lint

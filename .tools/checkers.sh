@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs schemathesis and promtool, which check a node's API and metrics, and mypy for the Python SDK.
+# Installs schemathesis and promtool, which check a node's API and metrics, and mypy and Ruff for Python.
 # Does nothing if they are installed.
 # promtool comes from the PATH or from Debian's package. The package is only unpacked, because installing it starts a server.
 set -euo pipefail
@@ -16,7 +16,7 @@ rm -rf "$folder"
 python3 -m venv "$folder"
 cd "$folder"
 
-bin/pip install --quiet --disable-pip-version-check schemathesis==4.32.5 mypy==2.5.0
+bin/pip install --quiet --disable-pip-version-check schemathesis==4.32.5 mypy==2.5.0 ruff==0.17.8
 if promtool=$(command -v promtool); then
     ln -s "$promtool" bin/promtool
 else

@@ -2,6 +2,7 @@
 # Lists the build tools that are missing on this machine, and installs them if the package manager is apt.
 #
 #   .tools/setup.sh              for building: a C++ compiler, libclang with its headers, make and Rust
+#   .tools/setup.sh --optional   only what a node can do without: bubblewrap. Declining it is not an error.
 #   .tools/setup.sh --tests      also for `make test`: the small programs that its tests run
 #   .tools/setup.sh --extended   also for `make test-all`: rustfmt, clippy, cargo-nextest, a browser and other large programs
 #   .tools/setup.sh --soak       also for `make soak`
@@ -15,13 +16,14 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 
 # Each level includes those before it.
-build=0 tests=1 extended=2 soak=3
+optional=-1 build=0 tests=1 extended=2 soak=3
 case "${1:-}" in
 '') level=$build ;;
+--optional) level=$optional ;;
 --tests) level=$tests ;;
 --extended) level=$extended ;;
 --soak) level=$soak ;;
-*) die "unknown argument $1; usage: setup.sh [--tests|--extended|--soak]" ;;
+*) die "unknown argument $1; usage: setup.sh [--optional|--tests|--extended|--soak]" ;;
 esac
 
 has() { command -v "$@" >/dev/null 2>&1; }
@@ -72,6 +74,7 @@ if ((level >= extended)); then
     has ss || lacks "ip and ss (for tests of the network)" iproute2
     has nft || lacks "nft (for tests with NAT routers)" nftables
     has faketime || lacks "faketime (for tests with wrong clocks)" faketime
+    has shellcheck || lacks "ShellCheck (to lint scripts)" shellcheck
     has hledger || lacks "hledger (to check the accounting journal)" hledger
     has tmux || lacks "tmux (for tests in a terminal)" tmux
     has ssh-agent || lacks "ssh-agent (to hold keys)" openssh-client
@@ -121,6 +124,18 @@ agreed() {
     read -r -p "setup: continue? [y/N] " answer
     case "$answer" in y | Y | yes) return 0 ;; *) return 1 ;; esac
 }
+
+if ((level == optional)); then
+    if [ "$(uname)" != Linux ] || has bwrap; then exit 0; fi
+    say "bubblewrap is missing; without it, native jobs have no /tmp, no ports and no container images"
+    if has apt-get; then
+        say "package to install with apt: bubblewrap"
+        # The subshell keeps a missing sudo from ending this script.
+        if agreed && (apt_install bubblewrap); then exit 0; fi
+    fi
+    say "continuing without it; you can install the package bubblewrap later"
+    exit 0
+fi
 
 if [ ${#missing[@]} -gt 0 ]; then
     say "these tools are missing:"
