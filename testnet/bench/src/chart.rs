@@ -11,7 +11,7 @@ use clap::Args;
 use crate::svg::{Anchor, Svg};
 
 /// The first line of the table.
-const HEADER: &str = "| work | other system | mesh30k's time | its time | commit |";
+const HEADER: &str = "| work | other system | mesh30k's time | its time | benchmark |";
 const TITLE: &str = "The time that mesh30k takes, relative to other systems";
 /// The logarithmic axis reaches this many doublings to each side of equal times.
 const DOUBLINGS: i32 = 5;
@@ -81,7 +81,7 @@ fn parse(page: &str) -> Result<Vec<Comparison<'_>>> {
 
 fn parse_row(line: &str) -> Result<Comparison<'_>> {
     let cells: Vec<&str> = line.trim_matches('|').split('|').map(str::trim).collect();
-    let [work, system, ours, theirs, _commit] = cells[..] else {
+    let [work, system, ours, theirs, _benchmark] = cells[..] else {
         bail!("it has {} cells instead of 5", cells.len())
     };
     let ratio = parse_ms(ours)? / parse_ms(theirs)?;

@@ -12,8 +12,8 @@
 //! | nodes with a real outside hub | about 300 | a connection, a relay reservation and health polls |
 //!
 //! All ordinary nodes are behind NAT, so the real hubs also lead all clusters of sector 0. The
-//! benchmark fails if the real nodes do not serve the load. See `docs/concepts/capacity.md` for the
-//! results.
+//! benchmark fails if the real nodes do not serve the load. See `docs/reference/measurements.md`
+//! for the results.
 
 mod generated_host;
 mod generated_hub;

@@ -1,5 +1,5 @@
 //! The traffic of idle nodes, as the kernel counts it. Each test prints its rows for
-//! docs/concepts/capacity.md.
+//! docs/reference/measurements.md.
 
 use std::time::Duration;
 

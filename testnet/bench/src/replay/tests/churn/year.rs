@@ -1,7 +1,7 @@
 //! The first year of a test network, with the genesis of `mesh30k network launch`.
 //!
 //! Volunteers come and go, pay, host and vote, while an attacker drains the faucet and buys state.
-//! `docs/concepts/economy-replay.md` lists the assumptions and the results.
+//! `docs/concepts/economy-replay.md` lists the assumptions.
 
 use std::collections::BTreeMap;
 
