@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mesh30k_consensus::storage::blocking::wait_for_disk;
-use mesh30k_platform::files::Access;
+use mesh30k_platform::files::{Access, set_aside};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -49,17 +49,15 @@ pub fn load<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> 
 }
 
 /// Like [`load`], for a caller that starts again with an empty value after an error. An unreadable
-/// file is renamed to `NAME.damaged`, so that the next [`save`] does not destroy it.
+/// file is set aside, so that the next [`save`] does not destroy it.
 pub fn load_or_move_aside<T: DeserializeOwned + Default>(path: &Path) -> Result<T, FileError> {
-    load(path).map_err(
-        |error| match fs::rename(path, path.with_added_extension("damaged")) {
-            Ok(()) => FileError {
-                action: "read (it now has the suffix .damaged)",
-                ..error
-            },
-            Err(_) => error,
+    load(path).map_err(|error| match set_aside(path) {
+        Ok(_) => FileError {
+            action: "read (it now has the suffix .damaged)",
+            ..error
         },
-    )
+        Err(_) => error,
+    })
 }
 
 /// Writes `value` as JSON with [`replace`].
@@ -86,16 +84,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damaged_file_survives_the_next_save() {
+    fn damaged_file_survives_the_next_save_and_later_damage() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("history.json");
         fs::write(&path, "[1, 2").unwrap();
         assert!(load_or_move_aside::<Vec<u8>>(&path).is_err());
         save(&path, &[3]).unwrap();
-        assert_eq!(
-            fs::read_to_string(dir.path().join("history.json.damaged")).unwrap(),
-            "[1, 2"
-        );
         assert_eq!(load_or_move_aside::<Vec<u8>>(&path).unwrap(), [3]);
+
+        fs::write(&path, "[3").unwrap();
+        assert!(load_or_move_aside::<Vec<u8>>(&path).is_err());
+        let kept = ["history.json.damaged", "history.json.2.damaged"]
+            .map(|name| fs::read_to_string(dir.path().join(name)).unwrap());
+        assert_eq!(kept, ["[1, 2", "[3"]);
     }
 }

@@ -12,7 +12,7 @@ use mesh30k_home::config::datadir::{
     CONFIG_FILE, GENESIS_FILE, LOG_FILE, PREVIOUS_LOG_FILE, UNUSED_TOKENS_DIR,
 };
 use mesh30k_home::keys::identity::NodeIdentity;
-use mesh30k_platform::files::{TEMPORARY_SUFFIX, if_present, spare};
+use mesh30k_platform::files::{DAMAGED_SUFFIX, TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_runtime::losses;
 
 use super::archive::ArchiveWriter;
@@ -171,7 +171,7 @@ impl Selection<'_> {
             || ["abandoned-", "recover-", "signlog", MARKER_PREFIX]
                 .iter()
                 .any(|prefix| text.starts_with(*prefix))
-            || [TEMPORARY_SUFFIX, ".damaged"]
+            || [TEMPORARY_SUFFIX, DAMAGED_SUFFIX]
                 .iter()
                 .any(|suffix| text.ends_with(*suffix))
             || (!text.contains('/')
@@ -222,6 +222,7 @@ mod tests {
             "signlog",
             "db",
             "db.damaged",
+            "db.2.damaged",
             "tasks/secrets",
             "store",
             "store.synced",

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use mesh30k_api::agents::{CheckpointRow, LogRow};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
+use mesh30k_platform::files::{if_present, set_aside};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
@@ -290,6 +291,12 @@ impl Checkpoints {
         let path = self.0.folder.join(agent.to_string());
         let sealed = EncryptedCheckpoint::seal(&self.0.key, agent, version, &content);
         let sealed = sealed.map_err(|source| FileError::unwritten(&path, source))?;
+
+        // A file without an entry could not be read or decrypted, and may be newer than any replica.
+        if self.entry(agent).is_none() {
+            if_present(set_aside(&path)).map_err(|source| FileError::unwritten(&path, source))?;
+        }
+
         private_file::replace(&path, &encode(&sealed))?;
         self.0.entries.lock().insert(
             agent,
@@ -323,6 +330,19 @@ mod tests {
         std::fs::create_dir(folder.path().join("7")).unwrap();
         assert!(Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).is_err());
         assert!(Checkpoints::open(folder.path().join("missing"), Zeroizing::new([1; 32])).is_ok());
+    }
+
+    #[test]
+    fn corrupt_checkpoint_is_not_overwritten() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("7"), "garbage").unwrap();
+        let own = Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).unwrap();
+        assert!(own.restore(AgentId(7), 1, Content::default()).unwrap());
+        own.reset(AgentId(7), "poet".parse().unwrap()).unwrap();
+
+        let kept = std::fs::read(folder.path().join("7.damaged")).unwrap();
+        assert_eq!(kept, b"garbage");
+        assert_eq!(folder.path().read_dir().unwrap().count(), 2);
     }
 
     #[test]

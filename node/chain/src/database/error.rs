@@ -12,12 +12,17 @@ use mesh30k_ledger::state::StateError;
 /// Why the database cannot be opened, copied or rebuilt.
 #[derive(Debug, thiserror::Error)]
 pub enum DatabaseError {
-    /// Both the database and the copy of the ledger are unusable.
+    /// Both the database and the copy of the ledger are unusable. A restart does not help.
     #[error(
-        "the database is unusable ({reason}), and so is its copy {copy}; run \
+        "the database is unusable ({reason}), and so is its copy {copy} ({copy_reason}), so both \
+         stay as they are; start the version of mesh30k that last ran this node, or run \
          `mesh30k node restore FILE --dir NEW` with a backup"
     )]
-    Lost { reason: String, copy: PathBuf },
+    Lost {
+        reason: String,
+        copy: PathBuf,
+        copy_reason: String,
+    },
     #[error("cannot open the node's database")]
     Store(#[from] StoreError),
     #[error("cannot read the ledger state")]

@@ -4,7 +4,7 @@
 //! A backup contains the same file, with the history added. So a restore and a repair are one
 //! procedure: [`open`] finds the database unusable or older than the copy, rebuilds it from the
 //! copy, and fences the node (ADR 0060). A node of a public network that has no copy downloads the
-//! ledger again.
+//! ledger again. The unusable database is set aside once its replacement is verified.
 //!
 //! [`disk`] watches the free space, and [`export`] copies the ledger out and in.
 

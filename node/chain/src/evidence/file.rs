@@ -29,23 +29,19 @@ pub(crate) fn write(path: &Path, entries: &EvidencePool) -> io::Result<()> {
     mesh30k_platform::files::replace(path, &serde_json::to_vec_pretty(&saved)?, Access::Shared)
 }
 
-/// Reads the stored evidence. Returns an empty list if the file does not exist. Undecodable entries
-/// are logged and skipped.
-pub(crate) fn read(path: &Path) -> io::Result<Vec<(TimeMs, Evidence)>> {
+/// Reads the stored evidence. Returns an empty list if the file does not exist. An undecodable
+/// entry is `None`.
+pub(crate) fn read(path: &Path) -> io::Result<Vec<Option<(TimeMs, Evidence)>>> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
     let saved: Vec<Saved> = serde_json::from_slice(&bytes)?;
+    Ok(saved.iter().map(decode).collect())
+}
 
-    let mut pieces = Vec::new();
-    for entry in saved {
-        let bytes = hex::decode(&entry.evidence_hex).ok();
-        match bytes.and_then(|bytes| Evidence::decode(&bytes).ok()) {
-            Some(evidence) => pieces.push((entry.seen_at, evidence)),
-            None => tracing::warn!(path = %path.display(), "skipping undecodable evidence entry"),
-        }
-    }
-    Ok(pieces)
+fn decode(entry: &Saved) -> Option<(TimeMs, Evidence)> {
+    let bytes = hex::decode(&entry.evidence_hex).ok()?;
+    Some((entry.seen_at, Evidence::decode(&bytes).ok()?))
 }

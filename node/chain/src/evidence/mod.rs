@@ -18,6 +18,7 @@ use mesh30k_ledger::operation::{Operation, ProveEquivocation};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{NodeId, TimeMs, TxId};
 use mesh30k_p2p::Control;
+use mesh30k_platform::files::set_aside;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::Metrics;
 use parking_lot::{Mutex, MutexGuard};
@@ -151,22 +152,28 @@ fn path_in(dir: &Path) -> PathBuf {
     dir.join("evidence.json")
 }
 
-/// Loads the stored evidence. An unreadable file is moved aside, so that it does not prevent the
-/// node from starting.
+/// Loads the stored evidence. A file that is not wholly readable is set aside, so that it neither
+/// prevents the node from starting nor is replaced by the next write.
 fn load(dir: &Path) -> EvidencePool {
     let path = path_in(dir);
     let mut entries = EvidencePool::default();
-    match file::read(&path) {
+    let problem = match file::read(&path) {
         Ok(stored) => {
-            for (seen_at, evidence) in stored {
+            let is_whole = stored.iter().all(Option::is_some);
+            for (seen_at, evidence) in stored.into_iter().flatten() {
                 entries.keep(seen_at, evidence);
             }
+            if is_whole {
+                return entries;
+            }
+            "an entry cannot be decoded".to_owned()
         }
-        Err(error) => {
-            tracing::error!(path = %path.display(), %error, "cannot read the evidence file; moving it aside");
-            // A failed rename is harmless: the next write replaces the unreadable file.
-            let _ = std::fs::rename(&path, path.with_extension("json.damaged"));
-        }
+        Err(error) => error.to_string(),
+    };
+
+    tracing::error!(path = %path.display(), problem, "cannot read the evidence file; setting it aside");
+    if let Err(error) = set_aside(&path).and_then(|_| file::write(&path, &entries)) {
+        tracing::error!(path = %path.display(), %error, "cannot replace the evidence file");
     }
     entries
 }
@@ -178,8 +185,15 @@ mod tests {
     #[test]
     fn unreadable_file_is_moved_aside() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(path_in(dir.path()), "not json").unwrap();
-        assert_eq!(load(dir.path()).iter().count(), 0);
-        assert!(dir.path().join("evidence.json.damaged").exists() && !path_in(dir.path()).exists());
+        let undecodable = r#"[{"seen_at": 1, "evidence_hex": "ff"}]"#;
+        for content in ["not json", undecodable] {
+            std::fs::write(path_in(dir.path()), content).unwrap();
+            assert_eq!(load(dir.path()).iter().count(), 0);
+            assert!(file::read(&path_in(dir.path())).unwrap().is_empty());
+        }
+
+        let kept = ["evidence.json.damaged", "evidence.json.2.damaged"]
+            .map(|name| std::fs::read_to_string(dir.path().join(name)).unwrap());
+        assert_eq!(kept, ["not json", undecodable]);
     }
 }

@@ -4,13 +4,15 @@ use std::fs;
 use std::path::Path;
 
 use mesh30k_consensus::storage::recovery;
+use mesh30k_platform::files::{if_present, set_aside};
 use mesh30k_runtime::losses;
 use rocksdb::{DB, IteratorMode};
 
 use super::database::{self, DIR, Description, REPAIRING, ROOM_MIB};
 use super::error::{Damage, StoreError};
 
-/// The subdirectory to which RocksDB's repair moves the files that it has replaced.
+/// The subdirectory to which RocksDB's repair moves the files that it has replaced. It
+/// overwrites files of the same name there, so each repair sets the directory aside.
 const LOST_DIR: &str = "lost";
 
 /// Repairs the store of `data_dir`, records the loss, and begins a new epoch.
@@ -24,14 +26,21 @@ pub(crate) fn repair(data_dir: &Path, damage: &Damage) -> Result<(DB, Descriptio
         });
     }
 
+    if !matches!(damage, Damage::InterruptedRepair) {
+        set_lost_aside(&path)?;
+    }
+
     // The mark makes the next start repeat a repair that a crash has interrupted.
     database::set_mark(&path, REPAIRING)?;
-    let (db, outcome) = match salvage(&path)? {
+    let salvaged = salvage(&path)?;
+    if salvaged.is_none() {
+        move_all_to_lost(&path)?;
+    }
+    set_lost_aside(&path)?;
+
+    let (db, outcome) = match salvaged {
         Some(db) => (db, "has kept what was readable"),
-        None => {
-            set_aside(&path)?;
-            (database::open(&path)?, "is now empty")
-        }
+        None => (database::open(&path)?, "is now empty"),
     };
     let description = database::begin_epoch(&db)?;
 
@@ -89,14 +98,25 @@ fn copy_readable(original: &DB, repaired: &DB) -> Result<(), rocksdb::Error> {
 
 /// Moves the database files into [`LOST_DIR`]. The directory itself stays, because it may be a link
 /// or a mount point.
-fn set_aside(path: &Path) -> Result<(), StoreError> {
+fn move_all_to_lost(path: &Path) -> Result<(), StoreError> {
     let lost = path.join(LOST_DIR);
-    fs::create_dir_all(&lost).map_err(|error| StoreError::file(&lost, error))?;
     for file in database::files(path)? {
         let Some(name) = file.file_name() else {
             continue;
         };
-        fs::rename(&file, lost.join(name)).map_err(|error| StoreError::file(&file, error))?;
+        fs::create_dir_all(&lost).map_err(|error| StoreError::file(&lost, error))?;
+
+        // The files that the repair has moved are the originals, so they must not be replaced.
+        let target = lost.join(name);
+        if_present(set_aside(&target))
+            .and_then(|_| fs::rename(&file, &target))
+            .map_err(|error| StoreError::file(&file, error))?;
     }
+    Ok(())
+}
+
+fn set_lost_aside(path: &Path) -> Result<(), StoreError> {
+    let lost = path.join(LOST_DIR);
+    if_present(set_aside(&lost)).map_err(|error| StoreError::file(&lost, error))?;
     Ok(())
 }

@@ -240,6 +240,26 @@ fn loss_of_all_writes_since_a_repair_is_detected() {
 }
 
 #[test]
+fn later_repair_keeps_the_unreadable_files_of_an_earlier_one() {
+    let dir = scratch();
+    let contents = ["first", "second", "third"];
+    for content in contents {
+        // A store that starts empty uses the same file names again.
+        drop(Store::open(dir.path()).unwrap());
+        for file in files(dir.path()) {
+            fs::remove_file(file).unwrap();
+        }
+        fs::write(dir.path().join(DIR).join("MANIFEST-000005"), content).unwrap();
+        drop(Store::open(dir.path()).unwrap());
+    }
+
+    let kept = ["lost.damaged", "lost.2.damaged", "lost.3.damaged"].map(|name| {
+        fs::read_to_string(dir.path().join(DIR).join(name).join("MANIFEST-000005")).unwrap()
+    });
+    assert_eq!(kept, contents);
+}
+
+#[test]
 fn deleted_store_and_interrupted_repair_are_reported() {
     let harms: [fn(&Path); 2] = [
         |dir| fs::remove_dir_all(dir.join(DIR)).unwrap(),

@@ -10,7 +10,7 @@ use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::action::Hazard;
 use mesh30k_plans_core::api::{Approval, PlanRow, Simulation};
 use mesh30k_plans_core::schedule::Timetable;
-use mesh30k_platform::files::{Access, TEMPORARY_SUFFIX};
+use mesh30k_platform::files::{Access, TEMPORARY_SUFFIX, if_present, set_aside};
 use mesh30k_types::caller::Caller;
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
@@ -75,6 +75,8 @@ type Records = BTreeMap<Hash, Arc<Record>>;
 pub(super) struct Store {
     dir: PathBuf,
     folders: PathBuf,
+    /// The folders that may belong to an unreadable record. They are never deleted.
+    orphans: BTreeSet<PathBuf>,
     records: Mutex<Records>,
 }
 
@@ -135,6 +137,7 @@ impl Store {
         fs::create_dir_all(&folders)?;
 
         let mut records = Records::new();
+        let mut has_unreadable = false;
         for entry in fs::read_dir(&dir)? {
             let path = entry?.path();
             if path.to_string_lossy().ends_with(TEMPORARY_SUFFIX) {
@@ -146,15 +149,28 @@ impl Store {
                 match load::<Record>(&path) {
                     Ok(record) => drop(records.insert(record.definition.hash, Arc::new(record))),
                     Err(error) => {
-                        tracing::warn!(path = %path.display(), %error, "cannot read a plan; submit it again")
+                        tracing::warn!(path = %path.display(), %error, "cannot read a plan; submit it again");
+                        has_unreadable = true;
                     }
                 }
             }
         }
 
+        let folders = folders.canonicalize()?;
+        let mut orphans = BTreeSet::new();
+        if has_unreadable {
+            for entry in fs::read_dir(&folders)? {
+                orphans.insert(entry?.path());
+            }
+            for record in records.values() {
+                orphans.remove(&folders.join(&record.definition.folder));
+            }
+        }
+
         Ok(Self {
             dir,
-            folders: folders.canonicalize()?,
+            folders,
+            orphans,
             records: Mutex::new(records),
         })
     }
@@ -398,6 +414,7 @@ impl Store {
     /// Returns whether the node has created this folder, and no stored plan uses it.
     fn is_unused(&self, records: &Records, folder: &Path) -> bool {
         folder.parent() == Some(&self.folders)
+            && !self.orphans.contains(folder)
             && records.values().all(|it| self.folder_of(it) != folder)
     }
 
@@ -417,8 +434,16 @@ impl Store {
 
     fn save(&self, records: &mut Records, record: Record) -> Result<Arc<Record>, PlanError> {
         let hash = record.definition.hash;
+        let path = self.path(hash, RECORD);
+        // A file without a record is unreadable.
+        if !records.contains_key(&hash) {
+            if_present(set_aside(&path)).map_err(|error| {
+                PlanError::Unavailable(format!("cannot set the plan's old file aside: {error}"))
+            })?;
+        }
+
         let record = Arc::new(record);
-        write(&self.path(hash, RECORD), &*record)?;
+        write(&path, &*record)?;
         records.insert(hash, Arc::clone(&record));
         Ok(record)
     }
@@ -531,9 +556,8 @@ mod tests {
         );
     }
 
-    #[test]
-    fn eviction_keeps_the_results_of_a_plan() {
-        let record = |number: usize| Record {
+    fn record(number: usize) -> Record {
+        Record {
             definition: Definition {
                 hash: Hash::of(&number.to_le_bytes()),
                 name: String::new(),
@@ -560,7 +584,30 @@ mod tests {
             runs_of_logins: BTreeSet::new(),
             scheduled_arguments: BTreeMap::new(),
             problem: None,
-        };
+        }
+    }
+
+    #[test]
+    fn unreadable_plan_keeps_its_file_and_its_results() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let path = store.path(record(0).definition.hash, RECORD);
+        let folder = store.folder_of(&record(0));
+        fs::write(&path, "{}").unwrap();
+        fs::create_dir(&folder).unwrap();
+
+        // A dry run of the same plan releases the folder.
+        let store = Store::open(dir.path()).unwrap();
+        store.release_folder(&folder);
+        assert!(folder.exists());
+
+        store.insert(record(0), None, &BTreeMap::new()).unwrap();
+        let kept = fs::read_to_string(path.with_added_extension("damaged")).unwrap();
+        assert_eq!(kept, "{}");
+    }
+
+    #[test]
+    fn eviction_keeps_the_results_of_a_plan() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
         fs::create_dir(store.folders.join("created")).unwrap();

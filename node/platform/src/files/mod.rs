@@ -8,9 +8,12 @@
 //! Use [`replace`] or [`create`] for content that is in memory. Only a crash can leave a temporary
 //! file; its name ends in [`TEMPORARY_SUFFIX`].
 //!
+//! Use [`set_aside`] for data that cannot be read, instead of deleting or replacing it.
+//!
 //! Use a [`confined`] directory for untrusted paths. [`project`] says which directories another
 //! machine's files may enter.
 
+mod aside;
 pub mod confined;
 pub mod project;
 pub mod spare;
@@ -21,6 +24,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
+
+pub use self::aside::{DAMAGED_SUFFIX, set_aside};
 
 /// Suffix of temporary files. Code that lists a directory must skip them.
 pub const TEMPORARY_SUFFIX: &str = ".part";

@@ -15,7 +15,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 pub use self::repairs::{Repair, RepairError, repair, replacements};
-use super::{Access, AtomicFile, if_present};
+use super::{Access, AtomicFile, DAMAGED_SUFFIX, if_present};
 
 /// The directory of the copies, in the data directory. No copies are kept until it exists.
 pub const DIR: &str = "spare.d";
@@ -91,7 +91,7 @@ fn kind_of(name: &str) -> Option<Kind> {
 }
 
 /// Returns whether `name` matches `pattern`. Its `*` matches no hidden name, no `/`, and no name
-/// that ends with `.damaged`.
+/// that was set aside.
 fn is_match(pattern: &str, name: &str) -> bool {
     let Some((before, after)) = pattern.split_once('*') else {
         return pattern == name;
@@ -100,7 +100,7 @@ fn is_match(pattern: &str, name: &str) -> bool {
         .strip_prefix(before)
         .and_then(|rest| rest.strip_suffix(after));
     stem.is_some_and(|stem| {
-        !stem.starts_with('.') && !stem.contains('/') && !stem.ends_with(".damaged")
+        !stem.starts_with('.') && !stem.contains('/') && !stem.ends_with(DAMAGED_SUFFIX)
     })
 }
 

@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use super::{
     DIR, Kind, PROTECTED, SEPARATOR, copy_path, is_external, kind_of, read_copy, write_copy,
 };
-use crate::files::{Access, AtomicFile, directory_of, if_present};
+use crate::files::{Access, AtomicFile, directory_of, if_present, set_aside};
 
 /// JSON files that have no spare copy, because deleting them is the way to reset them. Each comes
 /// with a description of what a reset does.
@@ -72,7 +72,7 @@ pub struct RepairError {
 }
 
 /// Repairs the protected files of the data directory `dir`, which the caller has locked, and starts
-/// keeping copies. A damaged file is kept with the suffix `.damaged`.
+/// keeping copies. A damaged file is set aside.
 pub fn repair(dir: &Path) -> Result<Vec<Repair>, RepairError> {
     let names = protected_names(dir).map_err(|source| RepairError {
         path: dir.to_owned(),
@@ -166,7 +166,7 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
     let mut repair = None;
     if let Some(saved) = &saved {
         if is_damaged(kind, found.as_deref(), saved) {
-            if_present(move_aside(path))?;
+            if_present(set_aside(path))?;
             make_dir(directory_of(path))?;
             AtomicFile::with(path, saved, Access::Owner)?.replace()?;
             return Ok(Some(Repair::Restored {
@@ -231,13 +231,9 @@ fn reset_if_damaged(path: &Path) -> io::Result<bool> {
     let is_damaged =
         if_present(fs::read(path))?.is_some_and(|found| !is_well_formed(Kind::Json, &found));
     if is_damaged {
-        move_aside(path)?;
+        set_aside(path)?;
     }
     Ok(is_damaged)
-}
-
-fn move_aside(path: &Path) -> io::Result<()> {
-    fs::rename(path, path.with_added_extension("damaged"))
 }
 
 fn make_dir(path: &Path) -> io::Result<()> {

@@ -13,17 +13,22 @@ const COMPACT_BYTES: u64 = 4 << 20;
 /// An [`Outbox`] that survives a restart.
 pub(super) struct StoredOutbox {
     store: Store,
+    /// The id of the journal. It is empty, and grows by one byte after each unreadable journal.
+    id: Vec<u8>,
     outbox: Outbox,
     /// `None` while the store lacks a change. [`Self::flush`] then writes the journal again.
     journal: Option<Log>,
 }
 
 impl StoredOutbox {
-    /// Loads the outbox. It holds only statistics, so an unreadable journal is dropped and the node
-    /// still starts.
+    /// Loads the outbox. It holds only statistics, so the node also starts if the journal is
+    /// unreadable. That journal stays in the store, and a new one begins.
     pub(crate) fn open(store: &Store) -> Self {
+        // If the store cannot list the journals, reading one fails too, and is logged.
+        let ids = Log::ids(store, Table::FreeWork).unwrap_or_default();
         let mut stored = Self {
             store: store.clone(),
+            id: ids.into_iter().max().unwrap_or_default(),
             outbox: Outbox::default(),
             journal: None,
         };
@@ -35,7 +40,10 @@ impl StoredOutbox {
                 }
                 stored.journal = Some(reader.end().clone());
             }
-            Err(error) => tracing::error!(%error, "free work that was not recorded yet is lost"),
+            Err(error) => {
+                tracing::error!(%error, "free work that was not recorded yet is lost");
+                stored.id.push(0);
+            }
         }
         if let Err(error) = stored.flush() {
             tracing::warn!(%error, "cannot write the journal of free work");
@@ -75,7 +83,7 @@ impl StoredOutbox {
     }
 
     fn empty_journal(&self) -> Log {
-        Log::new(&self.store, Table::FreeWork, &[])
+        Log::new(&self.store, Table::FreeWork, &self.id)
     }
 }
 
@@ -122,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_journal_is_dropped() {
+    fn damaged_journal_is_skipped_but_kept() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path()).unwrap();
         Log::new(&store, Table::FreeWork, &[])
@@ -130,5 +138,11 @@ mod tests {
             .unwrap();
         StoredOutbox::open(&store).apply(part());
         assert_eq!(reopened(&store), [(0, 1)]);
+
+        let mut kept = Log::new(&store, Table::FreeWork, &[]).read();
+        assert_eq!(
+            kept.remaining_records::<String>().unwrap(),
+            ["garbage", "more"]
+        );
     }
 }
