@@ -56,7 +56,7 @@ async function testnet(net, page) {
   await page.locator('#countdown').waitFor({ state: 'hidden' });
   await visit(page, 'Events');
   await shows(page, '#event-body', /of \d{3} .*acted within/);
-  // The README has room only for the top of the page.
+  // The tutorial has room only for the top of the page.
   const event = await page.locator('#event-body').boundingBox();
   await take('demo', page, { size: { ...DESKTOP, height: Math.ceil(event.y + event.height) + 28 } });
 

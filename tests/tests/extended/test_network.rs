@@ -282,7 +282,7 @@ fn help_after_the_faucet_ran_out(founder: &Person, latecomer: &Person, node: Bac
     });
 }
 
-/// Returns the README's command for `join`, after checking that the launch has printed it with real
+/// Returns a documented command for `join`, after checking that the launch has printed it with real
 /// values.
 #[track_caller]
 fn filled_in(documented: &str, printed: &str) -> String {
@@ -294,11 +294,12 @@ fn filled_in(documented: &str, printed: &str) -> String {
     command
 }
 
-/// Runs the README's remaining commands on the server.
+/// Runs the guide's command for the service, and the README's remaining commands, on the server.
 fn operate(founder: &Shell, mut commands: Commands<'_>) {
     // `cli/tests/it/service.rs` installs the unit with a stand-in, and `make try-release` with
     // systemd.
-    let unit = founder.script_ok(&format!("{} --print", commands.take("service install")));
+    let install = Commands::of(PAGE).take("service install");
+    let unit = founder.script_ok(&format!("{install} --print"));
     assert!(unit.contains("harbour-testnet"), "{unit}");
     let proposed = founder.script_ok(commands.take("gov propose"));
     let (id, _) = proposed
@@ -442,7 +443,7 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     let nodes = [
         validator.starts(&format!(
             "{} 2>&1",
-            filled_in(commands.take("--validator"), join_as_validator)
+            filled_in(Commands::of(PAGE).take("--validator"), join_as_validator)
         )),
         newcomer.starts(&filled_in(commands.take("join URL"), join)),
     ];

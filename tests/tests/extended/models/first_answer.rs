@@ -1,14 +1,15 @@
-//! The README's first command, from an empty home directory and on a pseudo-terminal.
+//! The first answer of docs/guides/ask.md, from an empty home directory and on a pseudo-terminal.
 
 use std::fs;
 
 use mesh30k_tests::cli::{CommandOutput, Shell, unwrapped};
-use mesh30k_tests::guide::Commands;
+use mesh30k_tests::guide::{Commands, section};
 use mesh30k_tests::member::Member;
-use mesh30k_tests::readme::{FIRST_ANSWER, section};
 use mesh30k_tests::stand_in::StandIn;
 
 use super::hub::Hub;
+
+const PAGE: &str = include_str!("../../../../docs/guides/ask.md");
 
 /// Runs a command on a pseudo-terminal, on which the answers are typed ahead. Its stdout goes to
 /// the file `answer`.
@@ -81,7 +82,7 @@ fn one_command_starts_a_node_downloads_a_model_and_answers() {
         ("PATH", "/usr/bin:/bin"),
     ]);
     let shell = &machine.0.shell;
-    let ask = Commands::of(section(FIRST_ANSWER)).script();
+    let ask = Commands::of(section(PAGE, "Get a first answer")).script();
 
     // Without a terminal, nothing is created.
     let refused = shell.run(&["ask", "Hello"]);

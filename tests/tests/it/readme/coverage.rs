@@ -1,63 +1,62 @@
 //! Checks that the README and the tutorial show no command that their tests do not run.
 
 use mesh30k_tests::guide::{Commands, blocks};
-use mesh30k_tests::readme::{FIRST_ANSWER, GOVERN, README, TEST_NETWORK, section};
+use mesh30k_tests::readme::{GOVERN, README, TEST_NETWORK, section};
 
-use super::{ASK, CONNECT, FIRST_TASK, INSTALL, TUTORIAL};
+use super::{CONNECT, DEMO, INSTALL, TUTORIAL};
 
-/// The command that no test can run, because it runs the tests.
-const TEST_RUNNER: &str = "make test";
-
-/// Returns the commands of a page that are not in one of the `tested` parts, and all code in other
-/// than `sh` blocks that looks like a command. The tutorial's commands count as tested.
+/// Returns the commands of a page that are not in an `sh` block of its `tested` parts.
 fn untested(page: &str, tested: &[&str]) -> Vec<String> {
-    let scripts: Vec<String> = tested
-        .iter()
-        .map(|part| Commands::of(part).script())
-        .collect();
-    let tutorial = Commands::of(TUTORIAL).script();
-    let run: Vec<&str> = scripts
-        .iter()
-        .chain([&tutorial])
-        .flat_map(|script| script.lines())
-        .chain([TEST_RUNNER])
-        .collect();
-    let is_command = |code: &&str| code.contains("mesh30k ") || code.contains("make ");
-    let is_run = |code: &str| run.iter().any(|line| line.starts_with(code));
-    let prose = || page.split("```").step_by(2).flat_map(str::lines);
+    let script = Commands::of(&tested.concat()).script();
+    let mut run: Vec<&str> = script.lines().collect();
+    run.push(DEMO);
 
     let shown = Commands::of(page).script();
     let in_sh_blocks = shown.lines().filter(|line| !run.contains(line));
-    let other_blocks = blocks(page).filter(|(language, _)| *language != "sh");
-    let in_other_blocks = other_blocks
-        .flat_map(|(_, text)| text.lines())
-        .filter(is_command);
-    let indented = prose().filter_map(|line| line.strip_prefix("    "));
-    let spans = prose().flat_map(|line| line.split('`').skip(1).step_by(2));
-    let in_sentences = spans.filter(is_command).filter(|code| !is_run(code));
+    let in_sentences = spans_with_arguments(page)
+        .filter(|span| !run.iter().any(|command| command.starts_with(span)));
     in_sh_blocks
-        .chain(in_other_blocks)
-        .chain(indented)
+        .chain(in_other_blocks(page))
         .chain(in_sentences)
         .map(str::to_owned)
         .collect()
 }
 
+/// Returns the lines outside fenced blocks.
+fn prose(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```").step_by(2).flat_map(str::lines)
+}
+
+/// Returns the inline code that has several words. One word is the name of something.
+fn spans_with_arguments(page: &str) -> impl Iterator<Item = &str> {
+    prose(page)
+        .flat_map(|line| line.split('`').skip(1).step_by(2))
+        .filter(|span| span.contains(' '))
+}
+
+/// Returns the code of the blocks that no test reads. A `text` block is sample output, so only its
+/// lines that name one of our programs count.
+fn in_other_blocks(page: &str) -> Vec<&str> {
+    let mut code: Vec<&str> = prose(page)
+        .filter_map(|line| line.strip_prefix("    "))
+        .collect();
+    for (language, text) in blocks(page) {
+        match language {
+            "sh" => {}
+            "text" => code.extend(
+                text.lines()
+                    .filter(|line| line.contains("mesh30k ") || line.contains("make ")),
+            ),
+            _ => code.extend(text.lines()),
+        }
+    }
+    code
+}
+
 #[test]
 fn every_command_is_run_by_a_test() {
-    let mut found = untested(
-        README,
-        &[
-            INSTALL,
-            FIRST_ANSWER,
-            CONNECT,
-            FIRST_TASK,
-            ASK,
-            TEST_NETWORK,
-            GOVERN,
-        ]
-        .map(section),
-    );
+    let sections = [INSTALL, CONNECT, TEST_NETWORK, GOVERN].map(section);
+    let mut found = untested(README, &sections);
     found.extend(untested(TUTORIAL, &[TUTORIAL]));
     assert!(
         found.is_empty(),
@@ -69,15 +68,18 @@ fn every_command_is_run_by_a_test() {
 fn untested_command_is_found_in_every_notation() {
     let tested = "Run `mesh30k doctor`:\n```sh\nmesh30k doctor --json  # a comment\n```\n";
     assert!(untested(tested, &[tested]).is_empty());
-    for addition in [
-        "```sh\nmake book\n```",
-        "```bash\nmake book\n```",
-        "    make book",
-        "Run `make book`.",
+    for (command, addition) in [
+        ("make book", "```sh\nmake book\n```"),
+        ("make book", "```bash\nmake book\n```"),
+        ("make book", "```text\nmake book\n```"),
+        ("make book", "    make book"),
+        ("make book", "Run `make book`."),
+        ("git pull", "```bash\ngit pull\n```"),
+        ("node stop", "Run the subcommand `node stop`."),
     ] {
         assert_eq!(
             untested(&format!("{tested}\n{addition}\n"), &[tested]),
-            ["make book"],
+            [command],
             "{addition}"
         );
     }

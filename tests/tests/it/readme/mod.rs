@@ -1,4 +1,5 @@
-//! Runs the commands of the README and the tutorial, which it reads from the pages.
+//! Runs the commands of the README, the tutorial and the first guides, which it reads from the
+//! pages.
 //!
 //! A test either runs all commands of its section as a script, or takes them one by one and checks
 //! that none is left. `coverage` finds commands outside those sections.
@@ -19,12 +20,16 @@ use mesh30k_tests::program::program;
 use mesh30k_tests::readme::section;
 
 const TUTORIAL: &str = include_str!("../../../../docs/tutorial/first-five-minutes.md");
+const ASK_GUIDE: &str = include_str!("../../../../docs/guides/ask.md");
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
-const INSTALL: &str = "Install";
+const INSTALL: &str = "Install, run and test";
 const CONNECT: &str = "Run a node";
-const FIRST_TASK: &str = "Run a task";
-const ASK: &str = "Ask several models";
+
+/// The command that `make up` runs after its build.
+const DEMO: &str = "mesh30k testnet up";
+/// The commands that no test runs: one builds everything again, and the other runs the tests.
+const NOT_RUN: [&str; 2] = ["cargo install --locked --git URL mesh30k", "make test"];
 
 fn write_script(path: &Path, line: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -42,9 +47,18 @@ fn install_puts_the_binary_into_cargos_directory() {
         &format!("exec '{}' \"$@\"", program().display()),
     );
     let mut commands = Commands::of(section(INSTALL));
-    let demo = commands.take("testnet up");
+    let install = commands.take("make install");
+    assert_eq!(
+        commands.take("make up"),
+        Commands::of(TUTORIAL).take("make up")
+    );
+    for command in NOT_RUN {
+        assert_eq!(commands.take(command), command);
+    }
+    commands.finish();
+
     let output = Command::new("sh")
-        .args(["-ec", &commands.script()])
+        .args(["-ec", install])
         .current_dir(REPOSITORY)
         .env(
             "MAKEFLAGS",
@@ -65,7 +79,7 @@ fn install_puts_the_binary_into_cargos_directory() {
             .success()
     );
 
-    // The tutorial's test runs the demo through `make up`, which must be the same command.
+    // The tutorial offers `DEMO` in place of `make up`, which its test runs.
     let recipe = Command::new("make")
         .args(["--dry-run", "up", "ARGS="])
         .current_dir(REPOSITORY)
@@ -74,7 +88,7 @@ fn install_puts_the_binary_into_cargos_directory() {
     assert!(
         String::from_utf8_lossy(&recipe.stdout)
             .lines()
-            .any(|line| line.trim_end().ends_with(demo)),
+            .any(|line| line.trim_end().ends_with(DEMO)),
         "{recipe:?}"
     );
 }
@@ -101,17 +115,15 @@ fn start_node(name: &'static str, command: &str, tools: &Path) -> Member {
     member
 }
 
-/// Runs the README's question. Programs stand in for the models, as in the tutorial.
+/// Asks the guide's question. Programs stand in for the models, as in the tutorial.
 fn ask_several_models(shell: &Shell) {
     for model in ["terse", "wordy", "large"] {
         shell.script_ok(&format!(
             "mesh30k agent attach {model} --skill infer --save --no-trial -- echo 11:15"
         ));
     }
-    assert_eq!(
-        shell.script_ok(&Commands::of(section(ASK)).script()).trim(),
-        "11:15"
-    );
+    let ask = Commands::of(ASK_GUIDE).take("A train leaves");
+    assert_eq!(shell.script_ok(ask).trim(), "11:15");
 }
 
 /// A script stands in for ffmpeg. `native::real_programs` runs the real one.
@@ -130,7 +142,12 @@ fn two_machines_connect_and_run_the_first_jobs() {
         &commands.take("join").replace("TOKEN", token.trim()),
         tools.path(),
     );
+    let run = commands.take("run --remote");
+    let stop = commands.take("node stop");
     commands.finish();
+
+    let said = ana.shell.script_ok(&format!("{run} 2>&1"));
+    assert!(said.contains("HELLO") && said.contains("on ben"), "{said}");
 
     let home = ana.shell.home();
     fs::create_dir(home.join("videos")).unwrap();
@@ -141,8 +158,8 @@ fn two_machines_connect_and_run_the_first_jobs() {
         "import os, sys; os.mkdir('results'); open('results/rate', 'w').write(sys.argv[2])",
     )
     .unwrap();
-    let said = guide::run_in(&ana.shell, &format!("README.md#{FIRST_TASK}"));
-    for words in ["HELLO", "on ben", "2 machines", "/#token="] {
+    let said = guide::run_in(&ana.shell, "docs/guides/private-mesh.md#Use it");
+    for words in ["on ben", "2 machines", "/#token="] {
         assert!(said.contains(words), "`{words}` is not in: {said}");
     }
     assert_eq!(
@@ -160,8 +177,10 @@ fn two_machines_connect_and_run_the_first_jobs() {
 
     ask_several_models(&ana.shell);
 
-    // The README says that a plain `mesh30k join` restarts a stopped node.
-    ben.node = None;
+    ben.shell.script_ok(stop);
+    assert_eq!(ben.node.take().unwrap().ended().code, Some(0));
+
+    // The guide says that a plain `mesh30k join` restarts a stopped node.
     ben.resume();
     ben.wait_ready();
 }
