@@ -104,11 +104,22 @@ def newcomer(join):
     picture("top-starting", f"status --watch --api {api}", settle_s=1.5)
 
 
+def healthy_mesh() -> None:
+    """Uses a new private mesh. Right after the demo, `status` still counts frozen agents, and soon it reports a missed SLO."""
+    local = ["--set", "p2p.port_mapping=false", "--set", "p2p.lan_discovery=false"]
+    run(PROGRAM, "init", "lab", "--background", "--name", "ana", "--region", "DE", "--native-jobs", "all", *local)
+    try:
+        until("a healthy mesh", lambda: "full service" in run(PROGRAM, "status"))
+        picture("status-well", "status")
+    finally:
+        run(PROGRAM, "node", "stop")
+
+
 def scenes(home, mesh):
     log = home / "log"
     until("the mesh", lambda: "Ctrl-C" in log.read_text())
     run(PROGRAM, "event", "cascade")
-    scene("well")
+    picture("top-well", "status --watch")
     run(PROGRAM, "freeze", "--scope", "sector:1", "--reason", "drill", "--duration", "10m")
     until("heartbeats that report the freeze", lambda: "300 frozen" in run(PROGRAM, "status"))
     scene("frozen")
@@ -132,6 +143,7 @@ def scenes(home, mesh):
 def main():
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as home, open(f"{home}/log", "w") as log:
         os.environ["XDG_DATA_HOME"] = home
+        healthy_mesh()
         mesh = subprocess.Popen([PROGRAM, "testnet", "up"], stdout=log)
         try:
             scenes(Path(home), mesh)
