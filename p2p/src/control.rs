@@ -314,6 +314,18 @@ impl Control {
             .collect()
     }
 
+    /// Checks a connected peer's release against a lane, without opening a stream. A peer whose
+    /// version is unknown passes.
+    ///
+    /// # Errors
+    /// Fails if messages to the peer on this lane would not be sent.
+    pub fn check_version(&self, peer: &PeerId, lane: Lane) -> Result<(), Incompatible> {
+        match self.peer(peer).and_then(|info| info.version) {
+            Some(version) => self.version().on(lane).check(version.on(lane)),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the connected guests of a private mesh. Some may be members that this node does not
     /// know of yet.
     pub fn guests(&self) -> Vec<PeerInfo> {

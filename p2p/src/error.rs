@@ -90,11 +90,11 @@ pub enum RequestError {
     /// without the lane.
     #[error("peer {peer} does not serve lane {lane}")]
     NotServed { peer: PeerId, lane: &'static str },
-    /// The peer does not know this request and has not processed it. Send an older request, or ask
-    /// another peer.
+    /// The peer does not know this request and has not processed it.
     #[error("the peer does not support this request; update mesh30k on it")]
     Unsupported,
-    /// The peer's version is too far from this node's. Nothing was sent.
+    /// The peer is online, but its release does not work with this node's on this lane. Nothing was
+    /// sent.
     #[error("the peer {0}")]
     Incompatible(Incompatible),
     /// No response arrived in time. `after` is the service time, without the network's share.

@@ -1,6 +1,11 @@
 //! Gossipsub configuration, peer scoring and message validation.
+//!
+//! A receiver drops the gossip stream at the first frame that exceeds one of its limits, and the
+//! sender does not notice. So this node sends only what the previous release accepts, and accepts
+//! more than that release sends.
 
 pub(crate) mod message_ids;
+pub(crate) mod slow_peers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,11 +24,21 @@ use crate::error::SpawnError;
 use crate::peers::remote::Remote;
 use crate::shares::{Pool, Shares};
 
-/// Maximum size of a gossip message on the wire, including the protocol envelope, in bytes.
-pub(crate) const MAX_TRANSMIT_BYTES: usize = 64 << 10;
-/// Maximum size of a published payload, in bytes. It is the wire limit minus the overhead for the
-/// topic and framing.
-pub const MAX_GOSSIP_BYTES: usize = MAX_TRANSMIT_BYTES - 1024;
+/// What gossipsub's wire limit must allow besides a payload: 1 KiB for the topic and framing, and
+/// 8 KiB of the next frame, because the limit applies to the whole read buffer.
+const HEADROOM_BYTES: usize = 9 << 10;
+/// The wire limit of release 0.1, in bytes.
+const OLDEST_TRANSMIT_BYTES: usize = 64 << 10;
+/// Maximum size of a published payload, in bytes.
+pub const MAX_GOSSIP_BYTES: usize = OLDEST_TRANSMIT_BYTES - HEADROOM_BYTES;
+/// Maximum size of a payload that is accepted and forwarded, in bytes. Release 0.1 publishes up to
+/// this size.
+pub const MAX_RECEIVED_GOSSIP_BYTES: usize = 63 << 10;
+/// This node's wire limit, in bytes.
+const MAX_TRANSMIT_BYTES: usize = MAX_RECEIVED_GOSSIP_BYTES + HEADROOM_BYTES;
+/// Maximum number of message ids in one IHAVE or IWANT. An id takes up to 42 bytes, and release 0.1
+/// accepts 16 KiB of control data in a frame.
+const MAX_CONTROL_IDS: usize = 380;
 /// Maximum number of topics per peer. It allows one topic per sector; a network has on the order of
 /// a hundred sectors.
 pub const MAX_TOPICS: usize = 512;
@@ -202,6 +217,8 @@ pub(crate) fn build(
         .message_id_fn(move |message| ids.of(clock::now(), message))
         .duplicate_cache_time(DUPLICATE_CACHE_TIME)
         .max_transmit_size(MAX_TRANSMIT_BYTES)
+        .max_control_message_size(MAX_TRANSMIT_BYTES)
+        .max_control_messages_sent(MAX_CONTROL_IDS)
         .connection_handler_queue_len(QUEUED_MESSAGES)
         .mesh_n(4)
         .mesh_n_low(3)

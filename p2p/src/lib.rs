@@ -62,6 +62,9 @@
 //! lane messages. It is not banned, and its connection stays open, so that both sides can report it
 //! through [`Control::incompatible`].
 //!
+//! A peer of an adjacent minor release counts as connected, takes part in gossip and may use the
+//! lanes that are [`Lane::stable`]. All other lanes and tunnels need the same minor release.
+//!
 //! # Example
 //!
 //! One node sends a request to another over loopback TCP.
@@ -142,7 +145,8 @@ pub use error::{
 };
 pub use events::{EVENT_QUEUE, Event, Events, Refusal};
 pub use gossip::{
-    MAX_GOSSIP_BYTES, MAX_PENDING_VALIDATIONS, MAX_TOPIC_BYTES, MAX_TOPICS, Token, ValidationResult,
+    MAX_GOSSIP_BYTES, MAX_PENDING_VALIDATIONS, MAX_RECEIVED_GOSSIP_BYTES, MAX_TOPIC_BYTES,
+    MAX_TOPICS, Token, ValidationResult,
 };
 pub use lane::{
     INBOX_FRAMES, Inbound, Inbox, Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER,

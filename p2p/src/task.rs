@@ -35,6 +35,7 @@ use crate::counters::LiveNode;
 use crate::error::CommandError;
 use crate::events::{Event, Refusal};
 use crate::gossip::message_ids::MessageIds;
+use crate::gossip::slow_peers::SlowPeers;
 use crate::gossip::{self, ChainTopics, PendingValidations, STRIKE_SCORE};
 use crate::lane::hub::Hub;
 use crate::logging::{peer_span, with_causes};
@@ -99,6 +100,7 @@ pub(crate) struct Task {
     pub(crate) members: Members,
     pub(crate) strikes: Strikes,
     pub(crate) validations: PendingValidations,
+    pub(crate) slow_peers: SlowPeers,
     pub(crate) message_ids: MessageIds,
     pub(crate) topics: ChainTopics,
     pub(crate) protocol_version: String,
@@ -162,6 +164,7 @@ impl Task {
             members: Members::new(config, time_limit),
             strikes: Strikes::new(timing.refusal),
             validations: PendingValidations::new(timing.validation),
+            slow_peers: SlowPeers::default(),
             message_ids: wiring.message_ids,
             topics: ChainTopics::new(&config.chain),
             protocol_version: config.protocol_version(),

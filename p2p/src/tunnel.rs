@@ -73,7 +73,7 @@ impl Control {
             incoming.map_err(|_: AlreadyRegistered| AcceptError::Taken { lane: lane.name() })?;
         Ok(TunnelListener {
             incoming,
-            version: self.version(),
+            version: self.version().on(lane),
         })
     }
 
@@ -104,6 +104,7 @@ impl Control {
             .await
             .ok_or(RequestError::Lost)?;
         self.version()
+            .on(lane)
             .check(version)
             .map_err(RequestError::Incompatible)?;
         Ok(stream.compat())

@@ -3,11 +3,17 @@
 //! A node announces its [`Version`] in the identify protocol, and again at the start of each lane
 //! stream and tunnel, because the guests of a private mesh get no identify. The text of that
 //! announcement must never change; a later release may append words to it, up to 255 bytes in all.
+//!
+//! The announcement on a stream applies to its lane. Unless the lane is [`Lane::stable`], it names
+//! the node's own minor release as the oldest. So an opener of any release finds out by itself that
+//! the lane is closed to it, before it has sent anything.
 
 use std::fmt;
 
-/// The oldest release with which this one works. It must not be later than the previous minor
-/// release.
+use crate::lane::Lane;
+
+/// The oldest release with which this one works on the stable lanes and in gossip. It must not be
+/// later than the previous minor release.
 const OLDEST_PEER: Release = Release([0, 1, 0]);
 
 /// A release number: major, minor and patch.
@@ -31,6 +37,12 @@ pub struct Incompatible {
 }
 
 impl Release {
+    /// Returns the first release with the same major and minor numbers.
+    pub const fn first_of_minor(self) -> Self {
+        let [major, minor, _] = self.0;
+        Self([major, minor, 0])
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let numbers: Vec<u16> = text
             .splitn(3, '.')
@@ -61,6 +73,18 @@ impl Version {
             Ok(())
         } else {
             Err(Incompatible { own: self, peer })
+        }
+    }
+
+    /// Returns the version that applies on a lane.
+    #[must_use]
+    pub const fn on(self, lane: Lane) -> Self {
+        if lane.is_stable() {
+            return self;
+        }
+        Self {
+            release: self.release,
+            oldest_peer: self.release.first_of_minor(),
         }
     }
 
@@ -161,6 +185,23 @@ mod tests {
             }),
             Ok(())
         );
+    }
+
+    #[test]
+    fn only_a_stable_lane_works_between_minor_releases() {
+        let version = |minor, patch| Version {
+            release: Release([0, minor, patch]),
+            oldest_peer: Release([0, minor - 1, 0]),
+        };
+        let work = Lane::new("work");
+        let check = |lane, own: Version, peer: Version| own.on(lane).check(peer.on(lane));
+
+        assert_eq!(check(work.stable(), version(3, 0), version(2, 5)), Ok(()));
+        assert_eq!(check(work, version(3, 4), version(3, 0)), Ok(()));
+        assert_eq!(check(work, version(3, 0), version(3, 4)), Ok(()));
+        let by_newer = check(work, version(3, 0), version(2, 5)).unwrap_err();
+        let by_older = check(work, version(2, 5), version(3, 0)).unwrap_err();
+        assert!(by_newer.is_peer_outdated() && !by_older.is_peer_outdated());
     }
 
     #[test]

@@ -6,7 +6,7 @@
 
 use std::fmt::Write as _;
 
-use mesh30k_p2p::{Lane, MAX_GOSSIP_BYTES, PeerClass, RateLimit};
+use mesh30k_p2p::{Lane, MAX_RECEIVED_GOSSIP_BYTES, PeerClass, RateLimit};
 
 use crate::lanes;
 
@@ -57,7 +57,7 @@ const fn on_topic(
             per_minute,
             at_once: ANY,
         },
-        bytes_max: MAX_GOSSIP_BYTES,
+        bytes_max: MAX_RECEIVED_GOSSIP_BYTES,
         work,
     }
 }

@@ -1,27 +1,33 @@
 //! Lane and gossip topic definitions, with the peer class that may use each lane. Rate limits are
 //! in [`crate::access`].
+//!
+//! A mesh is updated one machine at a time, so the ledger, votes, membership and freezes must work
+//! between adjacent minor releases. They use only the gossip topics and the lanes that are
+//! [`Lane::stable`], whose messages never change. Every other lane carries one version: it connects
+//! only nodes of the same minor release, and its messages may change with each.
 
 use mesh30k_ledger::types::SectorId;
 pub use mesh30k_p2p::Lane;
 use mesh30k_p2p::PeerClass;
 
 /// Raft votes and heartbeats of all groups.
-pub const RAFT: Lane = Lane::RAFT.only_from(PeerClass::Member);
+pub const RAFT: Lane = Lane::RAFT.only_from(PeerClass::Member).stable();
 /// Raft appends and snapshots of all groups.
-pub const RAFT_APPEND: Lane = Lane::RAFT_APPEND.only_from(PeerClass::Member);
+pub const RAFT_APPEND: Lane = Lane::RAFT_APPEND.only_from(PeerClass::Member).stable();
 /// Chain synchronisation: blocks, votes and snapshots.
-pub const SYNC: Lane = Lane::SYNC;
+pub const SYNC: Lane = Lane::SYNC.stable();
 /// Transactions forwarded to the validators, and requests to sponsor a registration.
-pub const TX: Lane = Lane::TX;
+pub const TX: Lane = Lane::TX.stable();
 /// Validators' block votes and complaints about the leader.
 pub const VOTE: Lane = Lane::new("vote")
     .with_max_body_bytes(1 << 10)
-    .only_from(PeerClass::Validator);
+    .only_from(PeerClass::Validator)
+    .stable();
 /// Event delivery from the orchestrator to the agents, including acknowledgements and clock
 /// exchanges.
 pub const EVENT: Lane = Lane::EVENT.only_from(PeerClass::Member);
 /// Heartbeats from host to cluster lead, and from cluster lead to coordinator.
-pub const CONTROL: Lane = Lane::CONTROL;
+pub const CONTROL: Lane = Lane::CONTROL.stable();
 /// Challenges, reports of suspected conflicts, and conflict logs.
 pub const CONFLICT: Lane = Lane::new("conflict")
     .with_max_body_bytes(1 << 20)
@@ -66,13 +72,14 @@ pub const JOB: Lane = Lane::new("job")
     .with_max_body_bytes(32 << 10)
     .only_from(PeerClass::Member);
 /// Dial-back requests that test a node's reachability.
-pub const DIAL_BACK: Lane = Lane::new("dial-back").with_max_body_bytes(1 << 10);
+pub const DIAL_BACK: Lane = Lane::new("dial-back").with_max_body_bytes(1 << 10).stable();
 /// Applications to join a private mesh. It is the only lane that a peer without membership may use
 /// there.
 pub const ADMISSION: Lane = Lane::new("admission")
     .with_max_body_bytes(256 << 10)
     .with_max_request_bytes(4 << 10)
-    .open_to_guests();
+    .open_to_guests()
+    .stable();
 
 /// The lanes that carry tunnels instead of messages.
 pub const TUNNELS: [Lane; 3] = [RPC, VIA, JOB];

@@ -463,11 +463,8 @@ impl Server {
         let _closing = self.source.progress.closed.clone().drop_guard();
 
         let mut steps = 0_u32;
-        link.push(
-            Kind::Ready,
-            0,
-            self.source.hub.version.announcement().into(),
-        );
+        let version = self.source.hub.version.on(self.source.lane);
+        link.push(Kind::Ready, 0, version.announcement().into());
 
         loop {
             match self.step(&mut link, &mut answers).await {

@@ -65,7 +65,7 @@ pub const NOT_A_MEMBER: &str = "the sender is not a member of this private mesh"
 const MIB: usize = 1 << 20;
 
 /// A stream protocol named `/mesh30k/<name>/1`. It defines size limits and the minimum peer class
-/// for senders.
+/// for senders. It connects only nodes of the same minor release, unless it is [`Lane::stable`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lane {
     name: &'static str,
@@ -73,6 +73,7 @@ pub struct Lane {
     max_request_bytes: usize,
     from: PeerClass,
     is_open_to_guests: bool,
+    is_stable: bool,
     traffic: Traffic,
 }
 
@@ -112,6 +113,7 @@ impl Lane {
             max_request_bytes: MIB,
             from: PeerClass::Unregistered,
             is_open_to_guests: false,
+            is_stable: false,
             traffic: Traffic::Main,
         }
     }
@@ -149,6 +151,22 @@ impl Lane {
             is_open_to_guests: true,
             ..self
         }
+    }
+
+    /// Makes this lane work between adjacent minor releases, so its messages may never change. On
+    /// all other lanes, a request to another minor release fails with
+    /// [`crate::RequestError::Incompatible`], and a notice is dropped.
+    #[must_use]
+    pub const fn stable(self) -> Self {
+        Self {
+            is_stable: true,
+            ..self
+        }
+    }
+
+    /// Returns whether this lane works between adjacent minor releases.
+    pub const fn is_stable(&self) -> bool {
+        self.is_stable
     }
 
     /// Sends on a second connection to the peer, so that large messages and their responses do not

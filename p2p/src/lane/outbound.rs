@@ -248,7 +248,7 @@ impl Worker {
                 if let Some(version) = std::str::from_utf8(&body)
                     .ok()
                     .and_then(crate::Version::parse)
-                    && let Err(reason) = self.hub.version.check(version)
+                    && let Err(reason) = self.hub.version.on(self.lane).check(version)
                 {
                     tracing::debug!(lane = %self.lane, %reason, "peer has an incompatible version");
                     return Err(RequestError::Incompatible(reason));

@@ -8,7 +8,7 @@ use libp2p::{Multiaddr, PeerId, identify, relay};
 use crate::behaviour::{BehaviourEvent, ServicesEvent};
 use crate::clock;
 use crate::events::{EVENT_RESERVE, Event, Refusal};
-use crate::gossip::ValidationResult;
+use crate::gossip::{MAX_RECEIVED_GOSSIP_BYTES, ValidationResult};
 use crate::logging::{peer_span, with_causes};
 use crate::peers::address::{is_credible, is_relayed, through_any_relay};
 use crate::peers::address_book::split_peer;
@@ -267,10 +267,19 @@ impl Task {
                 self.on_subscription(peer_id, topic, false);
             }
             ServicesEvent::Gossip(gossipsub::Event::SlowPeer { peer_id, .. }) => {
-                let _span = peer_span(&peer_id).entered();
-                tracing::debug!("dropped gossip messages for a slow peer");
+                self.on_slow_peer(peer_id);
             }
             _ => {}
+        }
+    }
+
+    fn on_slow_peer(&mut self, peer: PeerId) {
+        let _span = peer_span(&peer).entered();
+        tracing::debug!("dropped gossip messages for a slow peer");
+        if self.slow_peers.report(clock::now(), peer) {
+            tracing::info!(%peer, "closing connection: the peer does not read gossip");
+            // This fails only if the peer has disconnected already.
+            let _ = self.swarm.disconnect_peer_id(peer);
         }
     }
 
@@ -356,6 +365,15 @@ impl Task {
     }
 
     fn on_gossip(&mut self, from: PeerId, id: &MessageId, message: gossipsub::Message) {
+        // No node publishes such a message, and forwarding it could end the next peer's stream.
+        if message.data.len() > MAX_RECEIVED_GOSSIP_BYTES {
+            let _span = peer_span(&from).entered();
+            tracing::debug!(bytes = message.data.len(), "rejected gossip: too large");
+            self.count().gossip_rejected.one();
+            self.report_validation(id, &from, ValidationResult::Reject);
+            return;
+        }
+
         let room = self.events.capacity() > EVENT_RESERVE;
         let name = self.topics.name(&message.topic).map(str::to_owned);
 

@@ -4,6 +4,7 @@
 mod bulk;
 mod connections;
 mod gossip;
+mod gossip_limits;
 mod hostile;
 mod lanes;
 mod plans;

@@ -1,15 +1,18 @@
 //! Nodes of different versions.
 
 use bytes::Bytes;
-use futures::{AsyncReadExt as _, AsyncWriteExt as _};
+use futures::{AsyncReadExt as _, AsyncWriteExt as _, FutureExt as _};
 use mesh30k_p2p::{
-    Incompatible, Lane, PeerClass, PeerClassifier, Release, RequestError, TransportKind, Version,
+    Incompatible, Lane, MAX_STRIKES, PeerClass, PeerClassifier, Release, RequestError,
+    TransportKind, Version,
 };
 
 use crate::support::{Node, TIMEOUT, config, connect, eventually, start};
 
-const ECHO: Lane = Lane::new("echo").open_to_guests();
-const PIPE: Lane = Lane::new("pipe");
+const ECHO: Lane = Lane::new("echo").open_to_guests().stable();
+const PIPE: Lane = Lane::new("pipe").stable();
+const WORK: Lane = Lane::new("work");
+const WORK_PIPE: Lane = Lane::new("work-pipe");
 
 /// Returns the version 0.`minor`.0, which works with the minor release before it.
 const fn version(minor: u16) -> Version {
@@ -133,4 +136,38 @@ async fn tunnel_checks_the_version_even_without_identify() {
         old.control.open_tunnel(new.id(), PIPE).await.err(),
         Some(RequestError::Incompatible(expected))
     );
+}
+
+#[tokio::test]
+async fn adjacent_versions_decline_other_lanes_and_tunnels_without_a_penalty() {
+    let mut old = node(1, false).await;
+    let mut new = node(2, false).await;
+    connect(&mut old, &mut new).await;
+
+    for (from, to, is_peer_outdated) in [(&old, &new, false), (&new, &old, true)] {
+        let mut inbox = to.control.accept(WORK).unwrap();
+        let mut listener = to.control.accept_tunnels(WORK_PIPE).unwrap();
+        tokio::spawn(async move {
+            while let Some((_, pending)) = listener.accept().await {
+                drop(pending.confirm().await);
+            }
+        });
+        let reason = from.control.check_version(&to.id(), WORK).unwrap_err();
+        assert_eq!(reason.is_peer_outdated(), is_peer_outdated);
+
+        let declined = Some(RequestError::Incompatible(reason));
+        from.control.notify(to.id(), WORK, "notice".into()).unwrap();
+        for _ in 0..=MAX_STRIKES {
+            let request = from.control.request(to.id(), WORK, "job".into(), TIMEOUT);
+            assert_eq!(request.await.err(), declined);
+            let tunnel = from.control.open_tunnel(to.id(), WORK_PIPE);
+            assert_eq!(tunnel.await.err(), declined);
+        }
+
+        assert_eq!(ask(from, to).await.unwrap(), "hello");
+        assert!(inbox.recv().now_or_never().is_none());
+        assert!(from.control.is_connected(&to.id()));
+        assert_eq!(from.control.incompatible(), []);
+        assert_eq!(to.control.counters().node.peers_refused, 0);
+    }
 }

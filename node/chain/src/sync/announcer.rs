@@ -11,7 +11,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Hash, Height, NodeId};
-use mesh30k_p2p::{MAX_GOSSIP_BYTES, ValidationResult};
+use mesh30k_p2p::{MAX_RECEIVED_GOSSIP_BYTES, ValidationResult};
 use mesh30k_runtime::inbound::gossip_verdict;
 use parking_lot::Mutex;
 use tracing::{debug, debug_span};
@@ -49,7 +49,7 @@ impl Announcer {
     /// body. A validator ignores announcements of blocks that are already final locally, because it
     /// has announced them itself.
     pub fn on_announcement(&self, from: NodeId, data: &[u8]) -> ValidationResult {
-        let announcement = match decode::<Announcement>(data, MAX_GOSSIP_BYTES) {
+        let announcement = match decode::<Announcement>(data, MAX_RECEIVED_GOSSIP_BYTES) {
             Ok(announcement) => announcement,
             Err(error) => {
                 debug!("block announcement refused: it cannot be decoded");
