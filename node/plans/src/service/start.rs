@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh30k_ledger::types::{Hash, Uftns};
+use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::api::{FolderUpdate, RunRow, StartAnswer, StartRequest};
 use mesh30k_plans_core::parameter::bind;
 use mesh30k_plans_core::program::Program;
@@ -247,7 +248,7 @@ impl Shared {
                      or attach that with `mesh30k agent attach --mcp`"
                 )));
             };
-            if (&available.version, &available.tool) != (&action.version, &action.tool) {
+            if !is_compatible(available, action) {
                 return Err(Failure::forbidden(format!(
                     "the schema of {name} has changed since the plan was checked; {again}"
                 )));
@@ -309,11 +310,35 @@ fn refusal(failure: &Failure) -> PlanError {
     }
 }
 
+/// Returns whether a plan that was checked with the action `stored` may call `available`. A later
+/// minor version of a built-in action only adds optional parameters, so an update of the node keeps
+/// approvals and schedules valid.
+fn is_compatible(available: &Action, stored: &Action) -> bool {
+    if available.tool.is_some() || stored.tool.is_some() {
+        return (&available.version, &available.tool) == (&stored.version, &stored.tool);
+    }
+    major_version(available) == major_version(stored)
+}
+
+fn major_version(action: &Action) -> Option<&str> {
+    action.version.split('.').next()
+}
+
 #[cfg(test)]
 mod tests {
     use std::io;
 
     use super::*;
+
+    #[test]
+    fn stored_plan_survives_a_minor_version_of_a_built_in_action() {
+        let with_version = |version: &str| Action {
+            version: version.to_owned(),
+            ..Action::built_in()[0].clone()
+        };
+        assert!(is_compatible(&with_version("1.1"), &with_version("1.0")));
+        assert!(!is_compatible(&with_version("2.0"), &with_version("1.0")));
+    }
 
     #[test]
     fn full_disk_is_temporary_but_a_changed_input_is_not() {
