@@ -24,8 +24,9 @@ pub const VOTE: Lane = Lane::new("vote")
     .only_from(PeerClass::Validator)
     .stable();
 /// Event delivery from the orchestrator to the agents, including acknowledgements and clock
-/// exchanges.
-pub const EVENT: Lane = Lane::EVENT.only_from(PeerClass::Member);
+/// exchanges. Membership needs it too: it measures the links that heartbeats report, and a node of a
+/// public network is not ready before that.
+pub const EVENT: Lane = Lane::EVENT.only_from(PeerClass::Member).stable();
 /// Heartbeats from host to cluster lead, and from cluster lead to coordinator.
 pub const CONTROL: Lane = Lane::CONTROL.stable();
 /// Challenges, reports of suspected conflicts, and conflict logs.
