@@ -59,7 +59,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::problem::{Problem, SERVER};
+use mesh30k_api::problem::Problem;
 use mesh30k_api::routes::{self, EncodeError, Endpoint, Method, Raw, Request, is_carried_via};
 use mesh30k_types::json::parse_untrusted;
 use serde::Serialize;
@@ -126,24 +126,6 @@ pub fn bypass_proxy_if_local(
 }
 
 type Answer = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
-
-/// Returns a note to append to an error message if the node's version differs from this program's.
-/// Returns an empty string otherwise.
-fn version_note(answer: &Answer) -> String {
-    let server = answer
-        .as_ref()
-        .ok()
-        .and_then(|response| response.headers().get("server")?.to_str().ok());
-    match server.filter(|server| server.starts_with("mesh30k/") && *server != SERVER) {
-        Some(server) => {
-            format!(
-                " (the node runs {server:.32} and this program is {SERVER}: update or restart the \
-                 older one)"
-            )
-        }
-        None => String::new(),
-    }
-}
 
 /// The result of a liveness probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -368,14 +350,12 @@ impl ApiClient {
     }
 
     fn read<T: DeserializeOwned>(&self, path: &str, answer: Answer) -> Result<T, ClientError> {
-        let note = version_note(&answer);
         let bytes = self.bytes(path, answer)?;
-        parse_untrusted(&bytes).map_err(|error| self.unexpected(path, &format!("{error}{note}")))
+        parse_untrusted(&bytes).map_err(|error| self.unexpected(path, &error.to_string()))
     }
 
     /// Returns the body of a successful response, or converts the failure to a `ClientError`.
     fn bytes(&self, path: &str, answer: Answer) -> Result<Vec<u8>, ClientError> {
-        let note = version_note(&answer);
         let mut answer = answer.map_err(|error| ClientError::Unreachable {
             url: self.base.clone(),
             reason: error.to_string(),
@@ -396,15 +376,8 @@ impl ApiClient {
         }
 
         match serde_json::from_slice::<Problem>(&bytes) {
-            // An older node returns these statuses for an unknown field, path or method.
-            Ok(problem) if matches!(problem.status, 400 | 404 | 405) => {
-                Err(ClientError::Refused(Problem {
-                    detail: format!("{}{note}", problem.detail),
-                    ..problem
-                }))
-            }
             Ok(problem) => Err(ClientError::Refused(problem)),
-            Err(_) => Err(self.unexpected(path, &format!("HTTP status {status}{note}"))),
+            Err(_) => Err(self.unexpected(path, &format!("HTTP status {status}"))),
         }
     }
 
@@ -430,27 +403,6 @@ mod tests {
             Liveness::Unresponsive
         );
         assert_eq!(probe("127.0.0.1:1"), Liveness::Down);
-    }
-
-    #[test]
-    fn errors_name_the_version_of_a_node_only_if_it_differs() {
-        let error = |server: &str, status: u16, body: &str| {
-            let response = ureq::http::Response::builder()
-                .status(status)
-                .header("server", server);
-            let response = response.body(ureq::Body::builder().data(body)).unwrap();
-            ApiClient::new("127.0.0.1:1")
-                .read::<u8>("/v1/new", Ok(response))
-                .unwrap_err()
-                .to_string()
-        };
-        let not_found = r#"{"type":"/problems/not-found","title":"Not found","status":404,"detail":"unknown path"}"#;
-        assert_eq!(error(SERVER, 404, not_found), "unknown path");
-        assert!(
-            error("mesh30k/0.0.1", 404, not_found)
-                .starts_with("unknown path (the node runs mesh30k/0.0.1 and")
-        );
-        assert!(error("mesh30k/9.0.0", 200, "{}").contains("the node runs mesh30k/9.0.0"));
     }
 
     #[test]
