@@ -1,10 +1,12 @@
 //! Process exit codes, and the mapping from errors to them.
 
 use mesh30k_api::problem::Problem;
+use mesh30k_chain::database::DatabaseError;
 use mesh30k_client::ClientError;
 use mesh30k_client::events::EventsError;
 use mesh30k_client::transaction_file::FileError;
 use mesh30k_client::wallet::WalletError;
+use mesh30k_node::NodeError;
 use mesh30k_node::data_format::FormatError;
 pub(crate) use mesh30k_terminal::UsageError;
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -99,12 +101,12 @@ impl ExitCode {
     pub(crate) const fn of_failure(code: FailureCode) -> Self {
         use FailureCode::{
             Absent, Blocked, Budget, Busy, Declined, Displaced, Draining, Exited, Failed,
-            Forbidden, Frozen, Incomplete, Internal, Invalid, LimitReached, NotFound, Preempted,
-            TimedOut, Unavailable,
+            Forbidden, Frozen, Incompatible, Incomplete, Internal, Invalid, LimitReached, NotFound,
+            Preempted, TimedOut, Unavailable,
         };
         match code {
             Busy | Absent | Draining | Declined | Frozen | Forbidden | NotFound | Budget
-            | LimitReached | Invalid => Self::Refused,
+            | LimitReached | Invalid | Incompatible => Self::Refused,
             Unavailable | Preempted | Displaced | Failed | Internal | TimedOut | Incomplete
             | Exited | Blocked => Self::Failed,
         }
@@ -124,7 +126,7 @@ impl ExitCode {
         if cause.is::<RefusedError>()
             || matches!(
                 cause.downcast_ref(),
-                Some(mesh30k_node::NodeError::Removed(_))
+                Some(NodeError::Removed(_) | NodeError::Database(DatabaseError::Lost { .. }))
             )
         {
             return Some(Self::Refused);

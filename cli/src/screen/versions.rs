@@ -1,5 +1,7 @@
 //! Who runs which version.
 
+use std::cmp::Ordering;
+
 use mesh30k_api::members::MemberRow;
 use mesh30k_api::status::VersionRow;
 use mesh30k_ledger::types::NodeId;
@@ -13,14 +15,17 @@ pub(crate) fn sentence(own: &str, peers: &[VersionRow], members: &[MemberRow]) -
             Some(format!("all connected nodes run version {own}"))
         }
         _ => {
-            let rows: Vec<_> = peers.iter().map(|row| describe(row, members)).collect();
+            let rows: Vec<_> = peers
+                .iter()
+                .map(|row| describe(own, row, members))
+                .collect();
             Some(format!("versions: {own} here; {}", rows.join("; ")))
         }
     }
 }
 
-/// Names the nodes that run one version.
-fn describe(row: &VersionRow, members: &[MemberRow]) -> String {
+/// Names the nodes that run one version, and says who must update.
+fn describe(own: &str, row: &VersionRow, members: &[MemberRow]) -> String {
     let names = row.nodes.iter().map(|node: &NodeId| {
         match members.iter().find(|member| member.node == *node) {
             Some(member) => member.name.to_string(),
@@ -37,10 +42,19 @@ fn describe(row: &VersionRow, members: &[MemberRow]) -> String {
     if unnamed > 0 {
         text.push_str(&format!(" and {unnamed} more"));
     }
-    if !row.is_compatible {
-        text.push_str(" (incompatible)");
-    }
+    text.push_str(match minor_release(&row.version).cmp(&minor_release(own)) {
+        _ if !row.is_compatible => " (incompatible)",
+        Ordering::Less => " (update there to share tasks, models and files)",
+        Ordering::Greater => " (update here to share tasks, models and files)",
+        Ordering::Equal => "",
+    });
     text
+}
+
+/// Returns the major and the minor number of a version.
+fn minor_release(version: &str) -> Option<(u16, u16)> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
 }
 
 #[cfg(test)]
@@ -69,8 +83,18 @@ mod tests {
         );
         assert_eq!(
             mixed.unwrap(),
-            "versions: 0.3.0 here; 0.2.0 on node 2, node 3 and 3 more; 0.1.0 on node 4 \
-             (incompatible)"
+            "versions: 0.3.0 here; 0.2.0 on node 2, node 3 and 3 more (update there to share tasks, \
+             models and files); 0.1.0 on node 4 (incompatible)"
+        );
+    }
+
+    #[test]
+    fn only_a_newer_minor_release_asks_for_an_update_here() {
+        let peers = [row("0.9.1", true, 1, &[2]), row("0.10.0", true, 1, &[3])];
+        assert_eq!(
+            sentence("0.9.0", &peers, &[]).unwrap(),
+            "versions: 0.9.0 here; 0.9.1 on node 2; 0.10.0 on node 3 (update here to share tasks, \
+             models and files)"
         );
     }
 }

@@ -125,6 +125,7 @@ pub struct Status {
 pub struct VersionRow {
     pub version: String,
     /// False if this node refuses them, because their version is too far from its own.
+    /// Tasks, agents, models and files also need the same minor release.
     pub is_compatible: bool,
     pub count: usize,
     /// The first 8 of them.

@@ -89,8 +89,8 @@ impl Tunnels {
     /// Opens a tunnel to `member`.
     ///
     /// # Errors
-    /// The failure is `Busy` if a budget is used up, and `Unavailable` if the member is offline. It
-    /// may also be the member's refusal.
+    /// The failure is `Busy` if a budget is used up, `Unavailable` if the member is offline, and
+    /// `Incompatible` if it runs another minor release. It may also be the member's refusal.
     pub async fn open<R: Route>(&self, member: NodeId, route: &R) -> Result<Tunnel, Failure> {
         let (peer, lease) = self.lease::<R>(member)?;
         let lost =
@@ -147,6 +147,9 @@ impl Tunnels {
                 Ok(stream) => return Ok(stream),
                 Err(RequestError::Lost) => sleep(OPEN_RETRY.delay(failures)).await,
                 Err(RequestError::Unreachable { .. }) => return Err(offline()),
+                Err(RequestError::Incompatible(versions)) => {
+                    return Err(Failure::incompatible(format!("it {versions}")));
+                }
                 Err(error) => return Err(Failure::unavailable(error.to_string())),
             }
         }

@@ -144,7 +144,7 @@ impl Services {
     }
 
     /// Returns a member's name, or else its node's number.
-    pub(crate) fn name_of(&self, node: NodeId) -> String {
+    pub fn name_of(&self, node: NodeId) -> String {
         match self
             .ledger
             .reader()

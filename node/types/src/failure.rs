@@ -128,6 +128,8 @@ codes! {
     Preempted, preempted, Later, "The host's owner has stopped the work. This does not count as a failed run.";
     Displaced, displaced, Later, "The job gave way to a more important one. This does not count as \
         a failed run.";
+    Incompatible, incompatible, Later, "The host runs another minor release than this node, so the \
+        older machine needs an update. The work has not started.";
 }
 
 impl Failure {
@@ -171,11 +173,13 @@ impl Failure {
     pub fn claimed_by_peer(self, is_frozen: bool) -> Self {
         use FailureCode::{
             Absent, Blocked, Budget, Busy, Declined, Displaced, Draining, Exited, Failed,
-            Forbidden, Frozen, Incomplete, Internal, Invalid, LimitReached, NotFound, Preempted,
-            TimedOut, Unavailable,
+            Forbidden, Frozen, Incompatible, Incomplete, Internal, Invalid, LimitReached, NotFound,
+            Preempted, TimedOut, Unavailable,
         };
         let code = match self.code {
             Frozen if !is_frozen => Unavailable,
+            // A node of another release never gets a request, so it cannot answer with this.
+            Incompatible => Unavailable,
             Internal | NotFound | Budget | LimitReached | TimedOut | Incomplete => Failed,
             Busy | Absent | Unavailable | Declined | Failed | Frozen | Forbidden | Invalid
             | Exited | Blocked | Draining | Preempted | Displaced => self.code,
@@ -199,7 +203,10 @@ impl FailureCode {
     /// Returns whether the work has certainly had no effect, so that even an at-most-once call may
     /// be sent again.
     pub const fn has_not_started(self) -> bool {
-        matches!(self, Self::Busy | Self::Absent | Self::Draining)
+        matches!(
+            self,
+            Self::Busy | Self::Absent | Self::Draining | Self::Incompatible
+        )
     }
 
     /// Classifies the ledger's rejection of a payment.

@@ -215,6 +215,7 @@ impl From<Failure> for OpenAiError {
             Code::Busy => (StatusCode::TOO_MANY_REQUESTS, "rate_limit_exceeded", true),
             Code::Absent
             | Code::Draining
+            | Code::Incompatible
             | Code::Preempted
             | Code::Displaced
             | Code::Unavailable

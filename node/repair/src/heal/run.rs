@@ -156,7 +156,7 @@ impl<'a> HealRun<'a> {
                 Ok(_)
                     | Err(RequestError::Refused { .. }
                         | RequestError::Busy
-                        | RequestError::Unsupported)
+                        | RequestError::Incompatible(_))
             );
             let (outcome, detail) = match &answer {
                 Ok(_) => (HealOutcome::Healthy, "answers".to_owned()),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::types::{AccountId, NodeId};
 use mesh30k_p2p::RequestError;
+use mesh30k_runtime::lanes;
 use mesh30k_runtime::request::{CallOptions, Request, call_with};
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::placement::observed::ObservedWaits;
@@ -96,10 +97,10 @@ impl Context {
             RequestError::Malformed { reason } => {
                 Failure::declined(format!("malformed answer: {reason}")).into()
             }
-            RequestError::Unsupported => Failure::declined(format!(
-                "node {node} does not support this request; update mesh30k on it"
-            ))
-            .into(),
+            // This is no refusal, because the node may still have runs from before an update.
+            RequestError::Incompatible(versions) => {
+                CallError::Unreachable(format!("{} {versions}", self.name_of(node)))
+            }
             RequestError::Unreachable { .. } => {
                 CallError::Unreachable(format!("node {node} is offline"))
             }
@@ -109,6 +110,15 @@ impl Context {
             error => CallError::Unreachable(format!("node {node} is not reachable: {error}")),
         })?;
         Ok(answer.map_err(|refusal| refusal.claimed_by_peer(false))?)
+    }
+
+    /// Fails if a connected node runs another minor release. The text follows the node's name.
+    pub(super) fn check_release(&self, node: NodeId) -> Result<(), Failure> {
+        let Some(peer) = self.services.ledger.reader().roster().peer_of(node) else {
+            return Ok(());
+        };
+        let checked = self.services.control.check_version(&peer, lanes::TASK);
+        checked.map_err(|versions| Failure::incompatible(format!("it {versions}")))
     }
 
     /// Lets another node fetch the files of `work`.

@@ -470,6 +470,11 @@ impl Surveyor<'_> {
             if self.reject_if_cycle(survey, record.agent) {
                 continue;
             }
+            if let Err(refusal) = self.context.check_release(record.host) {
+                survey.refusals.push((record.host, refusal));
+                continue;
+            }
+
             let host = Candidate {
                 latency_ms: self.context.observed(record).round_trip_ms.unwrap_or(0),
                 ..self.candidate(record.host, None, standing.is_established())?

@@ -116,8 +116,9 @@ impl Link {
                 Ok(answer) => return answer.map_err(refused),
                 Err(RequestError::Busy | RequestError::QueueFull { .. })
                     if Instant::now() < deadline => {}
-                Err(error @ RequestError::Unsupported) => {
-                    return Err(LinkError::Refused(Failure::unavailable(error.to_string())));
+                Err(RequestError::Incompatible(versions)) => {
+                    let reason = format!("{} {versions}", self.services.name_of(host));
+                    return Err(LinkError::Refused(Failure::incompatible(reason)));
                 }
                 Err(RequestError::Malformed { .. }) => return Err(LinkError::malformed()),
                 Err(error) => return Err(LinkError::Unreachable(error.to_string())),

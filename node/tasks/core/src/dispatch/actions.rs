@@ -3,6 +3,7 @@
 use mesh30k_ledger::types::TimeMs;
 
 use super::{Action, Assignment, Dispatcher, Role, Slot};
+use crate::order::KEEP_MS;
 use crate::record::TaskRecord;
 use crate::run::Phase;
 use crate::schedule::recent_failures::RecentFailures;
@@ -159,7 +160,15 @@ impl Dispatcher<'_> {
     fn is_late(&self, record: &TaskRecord, part: u32, on: CandidateId, now: TimeMs) -> bool {
         let run = record.run_on(part, on);
         let is_charged = run.is_some_and(|run| record.charged_price(on.host, run.id).is_some());
-        let wait_ms = if self.submission.spec.program.is_idempotent() && !is_charged {
+        let is_incompatible = self
+            .coverage
+            .as_ref()
+            .is_some_and(|coverage| coverage.incompatible_hosts().any(|host| host == on.host));
+
+        let wait_ms = if is_charged && is_incompatible {
+            // The host delivers after the update. Another host would have to be paid as well.
+            KEEP_MS
+        } else if self.submission.spec.program.is_idempotent() && !is_charged {
             RETURN_MS
         } else {
             UNREPEATABLE_RETURN_MS

@@ -78,6 +78,16 @@ pub struct Coverage {
     pub freeze: Option<Failure>,
 }
 
+impl Coverage {
+    /// Returns the hosts that are online, but run another minor release.
+    fn incompatible_hosts(&self) -> impl Iterator<Item = NodeId> {
+        self.refusals
+            .iter()
+            .filter(|(_, refusal)| refusal.code == FailureCode::Incompatible)
+            .map(|(host, _)| *host)
+    }
+}
+
 /// Makes the decisions for one task.
 #[derive(Debug)]
 pub struct Dispatcher<'a> {

@@ -84,7 +84,9 @@ impl Dispatcher<'_> {
 
         // No attempt is making progress. Decide whether a host may still appear.
         let spec = &self.submission.spec;
+        let awaits_update = spec.is_patient() && coverage.incompatible_hosts().next().is_some();
         let is_patient = spec.awaits_agent()
+            || awaits_update
             || self.kind.is_membership_closed() && (spec.is_patient() || self.awaits_owner);
         let awaits_host = is_patient && coverage.has_absent_host;
         let is_hopeless = if has_candidates {

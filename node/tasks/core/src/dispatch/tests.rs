@@ -1,11 +1,12 @@
+use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::output::Exit;
 use proptest::prelude::*;
 
 use super::*;
-use crate::record::tests::submission;
-use crate::record::{Event, FreeOrder};
+use crate::record::tests::{receipt, submission};
+use crate::record::{Charge, Event, FreeOrder};
 use crate::schedule::recent_failures::RecentFailures;
 use crate::schedule::retries::Penalty;
 use crate::spec::NativeProgram;
@@ -370,6 +371,67 @@ fn only_a_private_mesh_waits_for_an_absent_host_without_limit() {
     assert!(!is_stuck(NetworkKind::Private, true, HOUR_MS));
     assert!(is_stuck(NetworkKind::Public, true, HOUR_MS));
     assert!(is_stuck(NetworkKind::Private, false, 0));
+}
+
+/// Returns the result of a survey in which `host` runs another minor release.
+fn with_incompatible(host: NodeId) -> Coverage {
+    let refusal = Failure::incompatible("update that machine");
+    Coverage {
+        obstacle: Some(refusal.clone()),
+        refusals: vec![(host, refusal)],
+        has_absent_host: true,
+        ..Coverage::default()
+    }
+}
+
+#[test]
+fn task_on_a_public_network_waits_for_the_update_of_its_only_host() {
+    let task = task(1);
+    let record = TaskRecord::new(&task);
+    let mut dispatcher = Dispatcher::new(&task, &record, NetworkKind::Public, TimeMs(0));
+    dispatcher.on_survey(Vec::new(), with_incompatible(NodeId(1)));
+    assert_eq!(
+        dispatcher.progress(&record, TimeMs(HOUR_MS)),
+        Progress::Waiting(Failure::incompatible("update that machine"))
+    );
+}
+
+#[test]
+fn part_leaves_a_host_of_another_release_unless_it_was_prepaid() {
+    let task = task(1);
+    let receipt = receipt();
+    let earlier = host(receipt.report.host.0, 1).id;
+    let mut pool = Pool::new(&task, &[]);
+    let action_after_an_hour = |record: &TaskRecord| {
+        let mut dispatcher = Dispatcher::new(&task, record, NetworkKind::Public, TimeMs(0));
+        dispatcher.on_survey(vec![host(77, 1)], with_incompatible(earlier.host));
+        dispatcher.next_action(record, &RecentFailures::default(), TimeMs(HOUR_MS))
+    };
+
+    let placed = Event::Placed {
+        part: 0,
+        on: earlier,
+        work: Hash::ZERO,
+        attempt: 0,
+        free: None,
+        detail: String::new(),
+    };
+    pool.record.apply(TimeMs(0), placed);
+    let abandon = Action::Abandon(earlier);
+    assert_eq!(action_after_an_hour(&pool.record), Some((0, abandon)));
+
+    let charge = Charge {
+        part: 0,
+        attempt: 0,
+        receipt,
+        expected: Price::default(),
+        cost_max: receipt.report.price,
+        saving_ug: 0,
+        is_prepaid: true,
+    };
+    pool.record
+        .apply(TimeMs(0), Event::Charged(Box::new(charge)));
+    assert_eq!(action_after_an_hour(&pool.record), None);
 }
 
 #[test]

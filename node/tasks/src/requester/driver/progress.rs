@@ -72,9 +72,10 @@ impl DriverLoop<'_> {
                 names(hosts)
             )),
             Progress::Queued(hosts) => Some(format!("waiting for {} to start it", names(hosts))),
-            Progress::Silent(hosts) => {
-                Some(format!("waiting for {} to answer again", names(hosts)))
-            }
+            Progress::Silent(hosts) => match self.incompatible_host(&hosts) {
+                Some(host) => Some(format!("waiting for {host}")),
+                None => Some(format!("waiting for {} to answer again", names(hosts))),
+            },
             Progress::Working => {
                 let obstacle = self.driver.obstacle_to_collection();
                 let reason = obstacle.map(|it| format!("waiting to collect a result: {it}"));
@@ -82,6 +83,15 @@ impl DriverLoop<'_> {
             }
         };
         self.task.set_reason(reason);
+    }
+
+    /// Names the first of `hosts` that runs another minor release, and says what to do.
+    fn incompatible_host(&self, hosts: &BTreeSet<NodeId>) -> Option<Failure> {
+        let context = &self.shared.context;
+        hosts.iter().find_map(|host| {
+            let refusal = context.check_release(*host).err()?;
+            Some(refusal.context(context.name_of(*host)))
+        })
     }
 
     /// Returns the hosts that a gang waits for.

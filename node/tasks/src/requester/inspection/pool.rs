@@ -54,6 +54,8 @@ struct Cached<T> {
 enum NoUsage {
     #[error("offline")]
     Offline,
+    #[error(transparent)]
+    Incompatible(Failure),
     #[error("no answer")]
     Silent,
     #[error("refused to answer")]
@@ -307,6 +309,8 @@ impl PoolView {
         if !self.is_connected(node) {
             return Err(NoUsage::Offline);
         }
+        context.check_release(node).map_err(NoUsage::Incompatible)?;
+
         match context.call(node, UsageRequest).await {
             Ok(report) if report.is_plausible() => Ok(report),
             Ok(_) => Err(NoUsage::Invalid),

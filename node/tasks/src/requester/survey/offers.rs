@@ -264,7 +264,10 @@ impl Surveyor<'_> {
             token: submission.token_name,
             purpose: submission.spec.options.purpose.unwrap_or_default(),
         };
-        let offer = self.context.call(host, request).await?;
+        let offer = self.context.call(host, request).await;
+        // On a public network, only the request makes the connection that shows the host's release.
+        self.context.check_release(host)?;
+        let offer = offer?;
 
         let rate = match &attached {
             Some(record) => Uftns(record.price_uftns),
