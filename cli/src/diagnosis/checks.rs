@@ -14,6 +14,8 @@ use mesh30k_runtime::disk::DiskState;
 use mesh30k_terminal::{count, grouped, sentence};
 
 use super::facts::{Disk, Facts, Keys, Launched, Port, Process};
+use super::set_aside::{Reason, SetAside};
+use crate::units;
 
 /// Clock offset that triggers a warning. Equal to half of the clock probe timeout.
 const CLOCK_WARN_MS: u64 = 2_000;
@@ -40,6 +42,7 @@ pub(crate) fn diagnose(facts: &Facts) -> Vec<Finding> {
         ports(&facts.ports),
     ];
     findings.extend(network_file_system(&facts.disk));
+    findings.extend(facts.set_aside.iter().map(set_aside));
     if let Some(probes) = &facts.bootstrap {
         findings.extend(bootstrap(probes, facts, status.is_some_and(is_connected)));
         findings.push(clock(ahead_ms));
@@ -233,6 +236,24 @@ pub(crate) fn network_file_system(disk: &Disk) -> Option<Finding> {
     Some(Severity::Warn.of(Kind::Disk, cause).with_remedy(remedy))
 }
 
+fn set_aside(kept: &SetAside) -> Finding {
+    let path = kept.path.display();
+    let size = units::size(kept.bytes);
+    let reason = match kept.reason {
+        Reason::Unreadable => "the node could not read it",
+        Reason::Abandoned => "the node left this ledger for another branch",
+    };
+    Severity::Warn
+        .of(
+            Kind::Disk,
+            format!("{path} ({size}) was set aside, because {reason}"),
+        )
+        .with_remedy(
+            "the node neither uses nor deletes it, so delete it if you miss no data, or else move \
+             it to a safe place",
+        )
+}
+
 pub(crate) fn ports(ports: &[Port]) -> Finding {
     let Some((Port { flag, socket, .. }, refusal)) =
         ports.iter().find_map(|port| Some((port, port.refusal?)))
@@ -304,6 +325,8 @@ fn bootstrap(probes: &[Probe], facts: &Facts, has_peers: bool) -> Vec<Finding> {
             .as_ref()
             .filter(|launched| launched.address.to_string() == probe.place);
         let remedy = match own {
+            // A stopped node cannot answer itself. The check of the process reports that.
+            Some(_) if matches!(facts.process, Process::Stopped) => continue,
             Some(Launched { chain, .. }) => format!(
                 "that is this node's own address; if it has changed, stop the node and run \
                  `mesh30k network launch {chain} --address ADDRESS`"
@@ -319,6 +342,7 @@ fn bootstrap(probes: &[Probe], facts: &Facts, has_peers: bool) -> Vec<Finding> {
     }
 
     if severity == Severity::Fail
+        && !findings.is_empty()
         && let Some(variable) = facts.proxy_variable
     {
         let cause = format!("{variable} is set, but nodes do not use a proxy");

@@ -17,10 +17,13 @@ use mesh30k_ledger::types::{AccountId, ChainId};
 use mesh30k_membership::probe::{Probe, probe_all, socket_of};
 use mesh30k_runtime::disk::DiskLimits;
 
+use super::set_aside::{self, SetAside};
+
 /// The inputs of all diagnostic checks.
 pub(crate) struct Facts {
     pub(crate) keys: Keys,
     pub(crate) disk: Disk,
+    pub(crate) set_aside: Vec<SetAside>,
     pub(crate) ports: Vec<Port>,
     pub(crate) proxy_variable: Option<&'static str>,
     /// `None` in a private mesh. Its members find each other through the ledger, and do not answer
@@ -97,6 +100,7 @@ impl Facts {
         Ok(Self {
             keys,
             disk,
+            set_aside: set_aside::find(&config.node.data_dir),
             ports,
             proxy_variable: proxy_variable(),
             bootstrap,

@@ -11,6 +11,7 @@
 //!    any fault.
 //!
 //! `reset` asks the server of a stalled test network whether that network still exists.
+//! `set_aside` finds the data that the node could not read, and has kept.
 //!
 //! `checklist` formats the findings. Causes are listed before their consequences, so the user can
 //! start with the first failure.
@@ -19,5 +20,6 @@ pub(crate) mod checklist;
 pub(crate) mod checks;
 pub(crate) mod facts;
 pub(crate) mod reset;
+mod set_aside;
 #[cfg(test)]
 mod tests;

@@ -42,6 +42,7 @@ fn facts(change: impl FnOnce(&mut Status)) -> Facts {
             limits,
             network_type: None,
         },
+        set_aside: Vec::new(),
         ports: Vec::new(),
         proxy_variable: None,
         bootstrap: probes(&[Ok(Some(3))]),
@@ -237,6 +238,19 @@ fn founder_whose_own_address_does_not_answer_is_told_to_launch_again() {
         &[
             (Severity::Warn, "network launch harbour-testnet --address"),
             (Severity::Warn, "not compared"),
+        ],
+    );
+
+    let stopped = Facts {
+        process: Process::Stopped,
+        proxy_variable: Some("HTTPS_PROXY"),
+        ..moved
+    };
+    finds(
+        &stopped,
+        &[
+            (Severity::Warn, "not compared"),
+            (Severity::Fail, "not running"),
         ],
     );
 }

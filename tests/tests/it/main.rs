@@ -26,4 +26,5 @@ mod readme;
 mod registry;
 mod safety;
 mod status;
+mod unreadable_data;
 mod wasi_jobs;

@@ -338,7 +338,7 @@ fn restore_without_leaked_grants(ana: &Member) -> String {
     let restore = "node restore ana.backup --passphrase-file right --only-member";
     let undecided = ana.shell.run(&Vec::from_iter(restore.split(' ')));
     assert!(
-        undecided.code == Some(2) && ana.dir().read_dir().unwrap().count() == 0,
+        undecided.code == Some(2) && !ana.dir().exists(),
         "{undecided:?}"
     );
     let listed = unwrapped(&undecided.stderr);

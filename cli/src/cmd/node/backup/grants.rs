@@ -31,7 +31,6 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::host_dir::DirName;
 use serde::Serialize;
 
-use super::scratch_in;
 use crate::cmd::agent::{restrict_to_owner, saved_allow_list};
 use crate::cmd::node::keys_of;
 use crate::confirm::is_confirmed;
@@ -188,11 +187,12 @@ impl Grant {
 /// `is_alone` says that the owner has confirmed that no member has joined since.
 pub(super) fn review(
     dir: &Path,
+    image: &LedgerImage,
     keep: &[String],
     is_alone: bool,
     now: TimeMs,
 ) -> Result<Vec<Grant>> {
-    let (mut grants, members) = match list(dir, is_alone, now) {
+    let (mut grants, members) = match list(dir, image, is_alone, now) {
         Ok(listed) => listed,
         // One damaged file must not make the whole backup useless.
         Err(error) if keep == [ALL] => {
@@ -264,14 +264,19 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
 }
 
 /// Returns all grants. For a private mesh, also returns a [`KeptMembers`] with every member.
-fn list(dir: &Path, is_alone: bool, now: TimeMs) -> Result<(Vec<Grant>, Option<KeptMembers>)> {
+fn list(
+    dir: &Path,
+    image: &LedgerImage,
+    is_alone: bool,
+    now: TimeMs,
+) -> Result<(Vec<Grant>, Option<KeptMembers>)> {
     let config = Layers::new().file(&dir.join(CONFIG_FILE))?.finish()?;
     let mut grants = Vec::new();
 
     let mut members = None;
     let mut names = BTreeMap::new();
     if config.genesis()?.kind().is_membership_closed() {
-        members = Some(list_members(dir, &config, &mut grants, &mut names)?);
+        members = Some(list_members(image, dir, &config, &mut grants, &mut names)?);
         if !is_alone {
             let description = "any machines that joined after the backup".to_owned();
             grants.push(Grant::new(Subject::LaterMembers, description));
@@ -346,14 +351,13 @@ fn list_allow_lists(dir: &Path) -> Result<Vec<Grant>> {
 /// Adds the other members on the backup's ledger to `grants` and `names`. Returns the list that
 /// keeps them all.
 fn list_members(
+    image: &LedgerImage,
     dir: &Path,
     config: &Config,
     grants: &mut Vec<Grant>,
     names: &mut BTreeMap<NodeId, MemberName>,
 ) -> Result<KeptMembers> {
     let own_key = NodeIdentity::load(&keys_of(config)?)?.account().public();
-    let scratch = scratch_in(dir)?;
-    let image = LedgerImage::of_backup(dir, scratch.path())?;
     let operators = query::operators(image.state())?.keys;
 
     // A member that an earlier restore has left out stays out.

@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use mesh30k_chain::database::LedgerImage;
 use mesh30k_home::config::{Layers, datadir};
 use mesh30k_home::keys::keystore::SealedReader;
 use mesh30k_ledger::types::{NetworkKind, TimeMs};
@@ -17,6 +18,7 @@ use mesh30k_runtime::clock;
 use serde_json::json;
 
 use super::grants::{self, Grant};
+use super::scratch_in;
 use crate::claim;
 use crate::confirm::is_confirmed;
 use crate::exit::{RefusedError, UsageError};
@@ -73,7 +75,15 @@ pub(crate) fn restore(
         archive::extract(&mut reader, dir)?;
         data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?;
         complete(dir, &manifest, is_alone)?;
-        grants::review(dir, keep, is_alone, TimeMs(clock::wall_ms()))
+
+        // Intact checksums do not prove that a node can start from these files.
+        let settings = Layers::new().file(&dir.join(datadir::CONFIG_FILE))?;
+        settings.finish()?.genesis()?;
+        let scratch = scratch_in(dir)?;
+        let image =
+            LedgerImage::of_backup(dir, scratch.path()).context("its ledger does not open")?;
+
+        grants::review(dir, &image, keep, is_alone, TimeMs(clock::wall_ms()))
     };
     let grants = fill_empty(folder.path(), fill).with_context(failed)?;
 
@@ -168,29 +178,37 @@ fn complete(dir: &Path, manifest: &Manifest, is_alone: bool) -> Result<()> {
     )?)
 }
 
-/// Fills a new or empty directory. A failure leaves it empty.
+/// Fills a new or empty directory. A failure leaves it as it was: missing or empty.
+fn fill_empty<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+    let missing: Vec<&Path> = dir.ancestors().take_while(|it| !it.exists()).collect();
+    archive::make_dir(dir)?;
+    fill_existing(dir, fill).inspect_err(|_| {
+        for created in missing {
+            // This fails only if the directory is not empty, and it must then stay.
+            drop(fs::remove_dir(created));
+        }
+    })
+}
+
+/// Fills an empty directory. A failure leaves it empty.
 ///
 /// `fill` works in a subdirectory, so that no node can start from the files of an interrupted
 /// restore.
-fn fill_empty<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
-    archive::make_dir(dir)?;
+fn fill_existing<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
     let staging = dir.join(format!("restore{TEMPORARY_SUFFIX}"));
 
-    // Delete what an interrupted restore has left, unless a running one holds it.
-    if datadir::holder(&staging).is_none() {
-        if_present(fs::remove_dir_all(&staging))
-            .with_context(|| format!("cannot delete {}", staging.display()))?;
-    }
+    let found = entries(dir).with_context(|| format!("cannot list {}", dir.display()))?;
     ensure!(
-        entries(dir)
-            .with_context(|| format!("cannot list {}", dir.display()))?
-            .is_empty(),
+        found.iter().all(|path| *path == staging) && datadir::holder(&staging).is_none(),
         UsageError(format!(
             "{} is not empty; choose a new or empty directory with --dir",
             dir.display()
         ))
     );
 
+    // Delete what an interrupted restore has left.
+    if_present(fs::remove_dir_all(&staging))
+        .with_context(|| format!("cannot delete {}", staging.display()))?;
     archive::make_dir(&staging)?;
     let filled = fill(&staging).and_then(|value| {
         move_entries(&staging, dir)
@@ -256,6 +274,20 @@ mod tests {
                 .is::<UsageError>()
         );
         assert!(disk.path().join("a/b").exists() && disk.path().join("lost+found").exists());
+    }
+
+    #[test]
+    fn refused_restore_leaves_the_target_as_it_was() {
+        let disk = tempfile::tempdir().unwrap();
+        let refuse = |_: &Path| -> Result<()> { bail!("refused") };
+        fill_empty(&disk.path().join("new/node"), refuse).unwrap_err();
+        assert!(entries(disk.path()).unwrap().is_empty());
+
+        for name in ["restore.part", "photos"] {
+            fs::create_dir(disk.path().join(name)).unwrap();
+        }
+        fill_empty(disk.path(), refuse).unwrap_err();
+        assert_eq!(entries(disk.path()).unwrap().len(), 2);
     }
 
     #[test]
