@@ -14,6 +14,8 @@ use super::{REPOSITORY, TUTORIAL};
 
 /// The timeout for the demo, and for the rest of the page.
 const STAGE_MAX: Duration = Duration::from_secs(300);
+/// The options with which `make` neither installs tools nor builds.
+const SKIP_BUILD: &str = "--old-file=optional-tools --old-file=build";
 const NEWEST_TASK: &str = "$(mesh30k task list | awk 'NR == 2 { print $1 }')";
 
 /// A reader in a clone of the repository that is already built. Dropping it stops the mesh, also
@@ -51,7 +53,7 @@ fn tutorial_works_as_written() {
     let mut commands = Commands::of(TUTORIAL);
     let demo = reader.0.paste(
         "demo",
-        &format!("exec {} --old-file=build", commands.take("make up")),
+        &format!("exec {} {SKIP_BUILD}", commands.take("make up")),
     );
     wait_until("the demo ends", STAGE_MAX, || {
         let said = unwrapped(&demo.said());
