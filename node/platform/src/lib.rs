@@ -18,6 +18,7 @@
 //! | [`mounts`] | whether a path is on a network file system |
 //! | [`disk`] | syncing many files at once |
 //! | [`sockets`] | the TCP sockets, with their users |
+//! | [`throttle`] | when a background job must pause for the owner's programs |
 //!
 //! Only Linux is implemented. The sandbox confines its workers with code of its own.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
@@ -34,6 +35,7 @@ pub mod mounts;
 pub mod process;
 mod procfs;
 pub mod sockets;
+pub mod throttle;
 
 use std::io;
 

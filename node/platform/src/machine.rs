@@ -1,5 +1,6 @@
 //! Facts about the whole machine.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 
@@ -40,7 +41,16 @@ fn gateway_in(routes: &str) -> Option<Ipv4Addr> {
     Some(Ipv4Addr::from(gateway.to_ne_bytes()))
 }
 
-/// The CPU time of the whole machine since it started, in ticks.
+/// How a core was used for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CoreShares {
+    /// The share of processes with normal priority.
+    pub(crate) normal_percent: u64,
+    pub(crate) niced_percent: u64,
+    pub(crate) idle_percent: u64,
+}
+
+/// The CPU time of the whole machine, or of one core, since the machine started, in ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CpuTimes {
     pub cores: u32,
@@ -61,6 +71,11 @@ impl CpuTimes {
         procfs::read("stat", Self::parse)
     }
 
+    /// Reads the current values of each online core, by its number.
+    pub(crate) fn read_each_core() -> io::Result<BTreeMap<usize, Self>> {
+        procfs::read("stat", |stat| Some(Self::parse_each_core(stat)))
+    }
+
     /// Returns the time for which the cores have worked, in µs.
     pub const fn busy_us(&self) -> u64 {
         self.total
@@ -71,6 +86,20 @@ impl CpuTimes {
     /// Parses `/proc/stat`; see `man 5 proc_stat`.
     fn parse(stat: &str) -> Option<Self> {
         let line = stat.lines().next()?.strip_prefix("cpu ")?;
+        let cores = Self::parse_each_core(stat).len().try_into().ok()?;
+        Self::parse_line(line, cores)
+    }
+
+    fn parse_each_core(stat: &str) -> BTreeMap<usize, Self> {
+        stat.lines()
+            .filter_map(|line| {
+                let (number, ticks) = line.strip_prefix("cpu")?.split_once(' ')?;
+                Some((number.parse().ok()?, Self::parse_line(ticks, 1)?))
+            })
+            .collect()
+    }
+
+    fn parse_line(line: &str, cores: u32) -> Option<Self> {
         // The fields after the eighth are for guests, and are already part of the first two.
         let ticks: Vec<u64> = line
             .split_whitespace()
@@ -80,14 +109,6 @@ impl CpuTimes {
         let &[user, nice, system, ..] = ticks.as_slice() else {
             return None;
         };
-
-        let cores = stat
-            .lines()
-            .skip(1)
-            .filter(|line| line.starts_with("cpu"))
-            .count()
-            .try_into()
-            .ok()?;
 
         // The fourth and fifth fields are `idle` and `iowait`.
         let idle = ticks
@@ -126,6 +147,17 @@ impl CpuTimes {
             .try_into()
             .ok()
     }
+
+    /// Returns how one core was used since `before`, or `None` if no tick has passed.
+    pub(crate) fn shares(&self, before: &Self) -> Option<CoreShares> {
+        let total = self.total.saturating_sub(before.total);
+        let percent = |ticks: u64| ticks.saturating_mul(100).checked_div(total);
+        Some(CoreShares {
+            normal_percent: (self.load_millicores(before)? / 10).into(),
+            niced_percent: percent(self.nice.saturating_sub(before.nice))?,
+            idle_percent: percent(self.idle.saturating_sub(before.idle))?,
+        })
+    }
 }
 
 #[cfg(test)]
@@ -154,9 +186,23 @@ mod tests {
     }
 
     #[test]
+    fn cores_keep_their_numbers_if_one_is_offline() {
+        let before =
+            CpuTimes::parse_each_core("cpu  9 9 9 9\ncpu0 0 0 0 0\ncpu2 5 5 0 5\nintr 5\n");
+        let after = CpuTimes::parse_each_core("cpu  9 9 9 9\ncpu0 0 0 0 0\ncpu2 15 15 0 10\n");
+        let expected = CoreShares {
+            normal_percent: 40,
+            niced_percent: 40,
+            idle_percent: 20,
+        };
+        assert_eq!(after[&2].shares(&before[&2]), Some(expected));
+        assert_eq!(after[&0].shares(&before[&0]), None);
+    }
+
+    #[test]
     fn niced_processes_are_not_load() {
         let times = |ticks: &str| {
-            CpuTimes::parse(&format!("cpu  {ticks}\ncpu0 0\ncpu1 0\nintr 5\n")).unwrap()
+            CpuTimes::parse(&format!("cpu  {ticks}\ncpu0 0 0 0\ncpu1 0 0 0\nintr 5\n")).unwrap()
         };
         let load = |ticks| times(ticks).load_millicores(&times("0 0 0 0"));
         assert_eq!(load("180 0 20 0 0 0 0 0 180 0"), Some(2_000));

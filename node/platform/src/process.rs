@@ -45,6 +45,18 @@ impl Stat {
     }
 }
 
+/// Returns the number of the core on which the main thread of a process last ran.
+///
+/// # Errors
+/// The process does not exist, or the system is unsupported.
+pub fn last_core(pid: u32) -> io::Result<usize> {
+    // This is field 39, and the fields after the name begin with the third.
+    procfs::read(&format!("{pid}/stat"), |stat| {
+        let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+        fields.nth(39 - 3)?.parse().ok()
+    })
+}
+
 /// A measure of the memory of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Memory {

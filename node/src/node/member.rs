@@ -337,6 +337,7 @@ fn open_native(
         allows_unconfined: config.native.unconfined,
         helper: mesh30k_native::own_helper()?,
         disk_reserve_bytes: config.node.disk_resume_mib << 20,
+        backs_off_when_busy: config.resources.back_off_when_busy,
     })?;
     runner.block_port(api_port);
 
@@ -376,6 +377,7 @@ fn open_sandbox(
         parallel,
         machine,
         foreign_memory_bytes,
+        backs_off_when_busy: config.resources.back_off_when_busy,
     })
 }
 

@@ -242,6 +242,8 @@ pub(crate) struct Launch {
     pub(crate) limits: Limits,
     /// Whether the program gets the lowest priority.
     pub(crate) is_foreign: bool,
+    /// Whether the program pauses while the owner's programs need one of its cores.
+    pub(crate) is_throttled: bool,
     /// True if `args` contains the launcher's prefix, so that the program waits for
     /// [`Request::StartAt`].
     pub(crate) is_held: bool,

@@ -95,6 +95,8 @@ pub struct RunnerSettings {
     pub helper: Vec<OsString>,
     /// The disk space that jobs must leave free for the node.
     pub disk_reserve_bytes: u64,
+    /// Whether a foreign batch job pauses while the owner's programs need one of its cores.
+    pub backs_off_when_busy: bool,
 }
 
 /// One part to run.
@@ -182,6 +184,7 @@ struct Shared {
     helpers: HelperPool,
     gpus: GpuSet,
     disk_reserve_bytes: u64,
+    backs_off_when_busy: bool,
     commands: Mutex<BTreeMap<String, KnownCommand>>,
     settings_changed_at: SystemTime,
 }
@@ -258,6 +261,7 @@ impl Runner {
             helpers: HelperPool::new(settings.helper),
             gpus: GpuSet::detect(Path::new("/"), |name| std::env::var(name).ok()),
             disk_reserve_bytes: settings.disk_reserve_bytes,
+            backs_off_when_busy: settings.backs_off_when_busy,
             commands: Mutex::default(),
             settings_changed_at,
         })))
@@ -492,6 +496,7 @@ impl Runner {
         launch.stdin = (run.job.stdin.size > 0).then_some(HostPath(run.stdin));
         launch.output = HostPath(run.output);
         launch.is_foreign = run.is_foreign && !launch.connectivity.is_interactive();
+        launch.is_throttled = launch.is_foreign && self.0.backs_off_when_busy;
         launch.limits = Limits {
             cpus: Some(run.grant.cpus),
             memory_bytes: Some(run.grant.memory_bytes),
@@ -628,6 +633,7 @@ impl Runner {
                 ..Limits::default()
             },
             is_foreign: false,
+            is_throttled: false,
             is_held: false,
         })
     }

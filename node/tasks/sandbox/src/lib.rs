@@ -49,6 +49,7 @@ pub mod programs;
 mod protocol;
 mod run;
 mod sandbox;
+mod throttle;
 mod timer;
 mod wasi;
 mod watchdog;

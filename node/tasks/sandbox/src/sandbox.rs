@@ -25,6 +25,7 @@ use crate::pool::{Grant, Pool};
 use crate::process::{Priority, Process, violation};
 use crate::protocol::{ExecuteRequest, HostPath, ProcessLimits, Reply, Request};
 use crate::run::{Execution, Run};
+use crate::throttle::WorkerThrottle;
 use crate::timer::Timer;
 use crate::watchdog::Watchdog;
 
@@ -52,6 +53,8 @@ pub struct SandboxSettings {
     /// The memory of all foreign jobs together, in bytes. A job counts with its limits on memory
     /// and output.
     pub foreign_memory_bytes: u64,
+    /// Whether a foreign job pauses while the owner's programs need its core.
+    pub backs_off_when_busy: bool,
 }
 
 /// The current use of the slots for own jobs, or of those for foreign jobs.
@@ -73,6 +76,7 @@ pub struct Sandbox {
     shared: Arc<Pool>,
     /// True while other programs need the machine's cores.
     is_machine_busy: AtomicBool,
+    backs_off_when_busy: bool,
     parked: Semaphore,
 }
 
@@ -104,6 +108,7 @@ impl Sandbox {
             own: Pool::new(own, Capacity::default(), parallel * WAITING_PER_SLOT),
             shared: Pool::new(machine, offered, shared_waiting_max),
             is_machine_busy: AtomicBool::new(false),
+            backs_off_when_busy: settings.backs_off_when_busy,
             parked: Semaphore::new(parallel * PARKED_PER_SLOT),
         })
     }
@@ -240,6 +245,7 @@ impl Sandbox {
         // The worker is not trusted, so any reply that claims more fuel than the limit is a
         // violation.
         let mut watchdog = Watchdog::new(process.id());
+        let mut throttle = (run.is_foreign && self.backs_off_when_busy).then(WorkerThrottle::new);
         loop {
             let reply = tokio::select! {
                 biased;
@@ -251,6 +257,16 @@ impl Sandbox {
             match reply {
                 Reply::Progress(used) if used <= limits.fuel => {
                     run.meter.record(used);
+
+                    if let Some(throttle) = &mut throttle {
+                        tokio::select! {
+                            biased;
+                            () = throttle.yield_to_owner(&process) => {}
+                            displacer = grant.displaced() => {
+                                return Err(SandboxError::Displaced(displacer));
+                            }
+                        }
+                    }
 
                     // The core may be wanted by a more important job, or by the owner. Even at the
                     // lowest priority, a worker per core takes a noticeable share of a machine.

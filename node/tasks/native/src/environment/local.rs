@@ -50,6 +50,7 @@ impl LocalTools {
             allows_unconfined: false,
             helper,
             disk_reserve_bytes: 0,
+            backs_off_when_busy: false,
         };
         // With bubblewrap, root's tools run as a user who may be unable to read the project.
         let candidates = [Confinement::Landlock, Confinement::Bubblewrap];

@@ -7,6 +7,7 @@ use std::os::fd::AsFd as _;
 use std::time::Duration;
 
 use mesh30k_ledger::types::SpanMs;
+use mesh30k_platform::throttle::Throttle;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -231,6 +232,7 @@ struct State {
     runnable: Duration,
     sampled_at: Duration,
     is_suspended: bool,
+    throttle: Throttle,
     reaped_cpu_us: u64,
     sampled_cpu_us: u64,
     peak_memory_bytes: u64,
@@ -343,7 +345,7 @@ impl Supervisor<'_> {
         loop {
             let has_report = self.wait(next_tick.saturating_sub(previous))?;
             let now = sys::time(ClockId::Monotonic);
-            if !self.state.is_suspended {
+            if !self.state.is_suspended && !self.state.throttle.is_pausing() {
                 self.state.active += now.saturating_sub(previous);
             }
             previous = now;
@@ -356,6 +358,7 @@ impl Supervisor<'_> {
             if let Some(exit) = self.apply_node_requests()? {
                 return Ok(exit);
             }
+            self.yield_to_owner(now);
 
             if let Some(query) = self.channel.file_query.take() {
                 self.channel.send(&Reply::Files(changes::answer(
@@ -476,7 +479,8 @@ impl Supervisor<'_> {
             processes::terminate_orphans(init, &mut stop.workers);
         }
         let stop = match &state.phase {
-            _ if state.is_suspended => return Ok(false),
+            // A paused program would seem to have finished its save.
+            _ if state.is_suspended || state.throttle.is_pausing() => return Ok(false),
             Phase::Running => None,
             Phase::AwaitingSave(grace) => Some(grace.clone()),
             _ => return Ok(false),
@@ -664,6 +668,27 @@ impl Supervisor<'_> {
             );
         }
         Ok(None)
+    }
+
+    /// Pauses a running part while the owner's programs need one of its cores. A part that is
+    /// ending runs freely, so that it can save its state.
+    fn yield_to_owner(&mut self, now: Duration) {
+        let state = &mut self.state;
+        let is_running =
+            matches!(state.phase, Phase::Running) && !state.is_suspended && self.hold.is_none();
+        if !(self.launch.is_throttled && is_running) {
+            if std::mem::take(&mut state.throttle).is_pausing() && !state.is_suspended {
+                processes::signal_all(self.init.pid, Signal::CONT);
+            }
+            return;
+        }
+
+        if state.throttle.is_due(now) {
+            let part_cpu = Duration::from_micros(state.sampled_cpu_us);
+            cpu::throttle(&mut state.throttle, self.init.pid, now, part_cpu);
+            // The clock of the paces stands still during a pause, but the limits still apply.
+            state.process_pace = Pace::default();
+        }
     }
 
     /// Stores one chunk of each stream, up to the limit. Returns whether there was anything to

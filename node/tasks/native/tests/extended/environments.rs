@@ -47,6 +47,7 @@ impl Host {
             extra_paths: Vec::new(),
             allows_unconfined: false,
             disk_reserve_bytes: 0,
+            backs_off_when_busy: true,
             helper: vec![env!("CARGO_BIN_EXE_native-helper").into()],
         };
         let runner = Runner::with_candidates(settings, confinements).unwrap();

@@ -136,6 +136,7 @@ impl Host {
             extra_paths: vec![dir.path().join("opt")],
             allows_unconfined: false,
             disk_reserve_bytes: 0,
+            backs_off_when_busy: true,
             helper: switch
                 .iter()
                 .flat_map(|line| line.split(' '))

@@ -50,6 +50,7 @@ fn run(args: &[String]) -> Result<u8> {
         parallel: 1,
         machine,
         foreign_memory_bytes: 0,
+        backs_off_when_busy: false,
     };
     let sandbox = Sandbox::new(settings)?;
 

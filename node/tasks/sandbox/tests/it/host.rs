@@ -68,6 +68,7 @@ impl Host {
             parallel: 1,
             machine,
             foreign_memory_bytes: 4 << 30,
+            backs_off_when_busy: true,
         });
         Self {
             sandbox: sandbox.unwrap(),

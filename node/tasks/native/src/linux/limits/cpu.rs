@@ -2,8 +2,10 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::time::Duration;
 
-use rustix::process::{getpriority_process, setpriority_process};
+use mesh30k_platform::throttle::Throttle;
+use rustix::process::{Pid, Signal, getpriority_process, setpriority_process};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu};
 
 use crate::linux::{processes, sys};
@@ -81,6 +83,23 @@ pub(crate) fn lower_priority(launch: &Launch) -> io::Result<()> {
         None,
         niceness.max(getpriority_process(None)?),
     )?)
+}
+
+/// Ends the throttle's window, and pauses or continues the part below `init` as it decides.
+pub(crate) fn throttle(throttle: &mut Throttle, init: Pid, now: Duration, part_cpu: Duration) {
+    // The part's processes inherit the cores of init, and cannot change them.
+    let cores = sched_getaffinity(Some(init)).unwrap_or_default();
+    let was_paused = throttle.is_pausing();
+    throttle.update(now, part_cpu, |core| {
+        core < CpuSet::MAX_CPU && cores.is_set(core)
+    });
+
+    // A job can continue itself with a timer, so each window stops it again.
+    if throttle.is_pausing() {
+        processes::signal_all(init, Signal::STOP);
+    } else if was_paused {
+        processes::signal_all(init, Signal::CONT);
+    }
 }
 
 /// Undoes a change of a process's OOM score. The kernel lets every process return to the score of
