@@ -17,6 +17,8 @@ install -D "$program" "$tree/usr/bin/mesh30k"
 for kind in user system; do
     "$here/unit.sh" $kind | install -D -m 644 /dev/stdin "$tree/usr/lib/systemd/$kind/mesh30k.service"
 done
+# With this name, every other drop-in file takes precedence.
+install -D -m 644 "$here/../../cli/units/user-manager.conf" "$tree/usr/lib/systemd/system/user@.service.d/00-mesh30k.conf"
 # Do not use du, whose result depends on the file system.
 kib=$(($(find "$tree" -type f -exec cat {} + | wc -c) / 1024))
 # The glob matches the maintainer scripts.

@@ -18,7 +18,11 @@ const SYSTEMCTL: &str = r#"echo "$*" >> calls
 test "$2" != "$(cat fails)" || { echo 'Failed to connect to bus' >&2; exit 1; }
 case $2 in
     restart) test ! -e pid || kill "$(cat pid)"; node > /dev/null 2>&1 & echo $! > pid ;;
-    show) if test "$4" = mesh30k; then cat "packaged$1"; else echo "MainPID=$(cat pid)"; fi ;;
+    show) case $4 in
+        mesh30k) cat "packaged$1" ;;
+        user@*) echo "TimeoutStopUSec=$(cat shutdown-limit || echo infinity)" ;;
+        *) echo "MainPID=$(cat pid)" ;;
+    esac ;;
     disable) kill "$(cat pid)" ;;
 esac"#;
 
@@ -197,4 +201,28 @@ fn service_takes_over_the_node_and_leaves_nothing_behind() {
         code == Some(2) && error.contains("no service is installed"),
         "{error}"
     );
+}
+
+#[test]
+fn install_asks_for_root_only_where_the_system_needs_a_change() {
+    let temporary = tempfile::tempdir().unwrap();
+    let home = temporary.path();
+    prepare(home);
+    // Without polkit, loginctl answers questions, but refuses every change.
+    let loginctl = "#!/bin/sh\ntest $1 = show-user && cat linger\n";
+    fs::write(home.join("bin/loginctl"), loginctl).unwrap();
+
+    let notes = [("no", "2min"), ("yes", "5min")].map(|(linger, limit)| {
+        fs::write(home.join("linger"), format!("Linger={linger}\n")).unwrap();
+        fs::write(home.join("shutdown-limit"), limit).unwrap();
+        run_service(home, &["install"], "")
+    });
+    run_service(home, &["uninstall"], "");
+
+    let [(_, _, before), (code, _, after)] = notes;
+    assert!(
+        before.contains("enable-linger") && before.contains("after 120 s"),
+        "{before}"
+    );
+    assert!(code == Some(0) && !after.contains("sudo"), "{after}");
 }

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use self::manager::Manager;
 use self::packaged::PackagedUnit;
-use self::unit::Unit;
+use self::unit::{STOP_TIMEOUT_S, Unit};
 use super::background::{WAIT_MS, terminate, wait_until};
 use crate::claim;
 use crate::exit::UsageError;
@@ -175,6 +175,18 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
             "The node will stop when you log out ({}). To prevent that, run: sudo loginctl \
              enable-linger $USER",
             sentence(&error)
+        ));
+    }
+
+    if let Some(limit_s) = manager.shutdown_limit_s()
+        && limit_s < STOP_TIMEOUT_S
+    {
+        let unit = manager::user_manager();
+        note(format_args!(
+            "A shutdown kills your services after {limit_s} s, but jobs may need {STOP_TIMEOUT_S} s \
+             to save their checkpoints. To allow that, run:\n  printf \
+             '[Service]\\nTimeoutStopSec={STOP_TIMEOUT_S}\\n' | sudo install -D -m 644 /dev/stdin \
+             /etc/systemd/system/{unit}.d/zz-mesh30k.conf && sudo systemctl daemon-reload"
         ));
     }
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use mesh30k_terminal::sentence;
 use rustix::process::geteuid;
 
-use super::unit::Unit;
+use super::unit::{self, Unit};
 use crate::files::replace;
 
 const IS_LAUNCHD: bool = mesh30k_platform::IS_MACOS;
@@ -106,10 +106,32 @@ impl Manager {
 
     /// Makes systemd run this user's services while the user is logged out.
     pub(super) fn linger(&self) -> Result<()> {
-        if !IS_LAUNCHD && !self.is_system {
+        if IS_LAUNCHD || self.is_system {
+            return Ok(());
+        }
+
+        // Without polkit, loginctl refuses to enable lingering even if it is already on.
+        let user = geteuid().as_raw().to_string();
+        let shown = run("loginctl", &["show-user", "--property=Linger", &user]);
+        if !shown.is_ok_and(|shown| shown.trim() == "Linger=yes") {
             run("loginctl", &["--no-ask-password", "enable-linger"])?;
         }
         Ok(())
+    }
+
+    /// Returns after how many seconds of a shutdown systemd kills all services of this user, or
+    /// `None` if no such limit is known.
+    pub(super) fn shutdown_limit_s(&self) -> Option<u32> {
+        if IS_LAUNCHD || self.is_system {
+            return None;
+        }
+        let property = "--property=TimeoutStopUSec";
+        let shown = run(
+            "systemctl",
+            &["--system", "show", property, &user_manager()],
+        )
+        .ok()?;
+        unit::whole_seconds(shown.strip_prefix("TimeoutStopUSec=")?)
     }
 
     /// Starts the service, and stops it first if it runs.
@@ -193,6 +215,11 @@ impl Manager {
         let library = self.file.ancestors().nth(2).unwrap_or(&self.file);
         format!("{}/Logs/{}.log", library.display(), self.name)
     }
+}
+
+/// Returns the system unit that runs this user's service manager.
+pub(super) fn user_manager() -> String {
+    format!("user@{}.service", geteuid().as_raw())
 }
 
 /// Runs a program and returns its stdout. The error contains its stderr.

@@ -10,8 +10,9 @@ use mesh30k_ledger::types::Hash;
 const COMMON_SETTINGS: &str = include_str!("../../../../units/common.conf");
 const SYSTEM_SETTINGS: &str = include_str!("../../../../units/system.conf");
 const USER_SETTINGS: &str = include_str!("../../../../units/user.conf");
-/// launchd gets the same two values that [`COMMON_SETTINGS`] gives to systemd.
+/// launchd gets the same values that [`COMMON_SETTINGS`] gives to systemd.
 const RESTART_DELAY_S: u32 = 5;
+pub(super) const STOP_TIMEOUT_S: u32 = 300;
 const OPEN_FILES_MAX: u32 = 16_384;
 /// Maximum number of characters that a service's name takes from the name of the data directory.
 const NAME_CHARS_MAX: usize = 32;
@@ -94,6 +95,7 @@ ExecStart={program} join --if-own --dir {dir}
   <key>RunAtLoad</key><true/>
   <key>KeepAlive</key><dict><key>SuccessfulExit</key><false/></dict>
   <key>ThrottleInterval</key><integer>{RESTART_DELAY_S}</integer>
+  <key>ExitTimeOut</key><integer>{STOP_TIMEOUT_S}</integer>
   <key>Nice</key><integer>5</integer>
   <key>SoftResourceLimits</key><dict><key>NumberOfFiles</key><integer>{OPEN_FILES_MAX}</integer></dict>
   <key>StandardErrorPath</key><string>{log}</string>
@@ -102,6 +104,23 @@ ExecStart={program} join --if-own --dir {dir}
 "#
         )
     }
+}
+
+/// Parses a time span of `systemctl show`, such as `1min 30s`. Returns `None` for `infinity`, and
+/// for an hour or more.
+pub(super) fn whole_seconds(span: &str) -> Option<u32> {
+    let mut seconds = 0.0;
+    for word in span.split_whitespace() {
+        let (number, unit) = word.split_at(word.find(char::is_alphabetic).unwrap_or(0));
+        let unit_s = match unit {
+            "min" => 60.0,
+            "s" => 1.0,
+            "ms" | "us" => 0.0,
+            _ => return None,
+        };
+        seconds += unit_s * number.parse::<f64>().ok()?;
+    }
+    Some(seconds as u32)
 }
 
 /// Quotes one word for a systemd unit; see `man systemd.syntax`.
@@ -166,6 +185,7 @@ mod tests {
                 ExitCode::Refused as i32
             ),
             format!("RestartSec={RESTART_DELAY_S}"),
+            format!("TimeoutStopSec={STOP_TIMEOUT_S}"),
             format!("LimitNOFILE={OPEN_FILES_MAX}"),
             format!("Environment={}=1", mesh30k_native::DELEGATED_VARIABLE),
         ] {
@@ -174,6 +194,25 @@ mod tests {
                 "{expected}"
             );
         }
+    }
+
+    #[test]
+    fn every_supervisor_allows_the_same_time_to_stop() {
+        let user_manager = include_str!("../../../../units/user-manager.conf");
+        assert!(user_manager.ends_with(&format!("\nTimeoutStopSec={STOP_TIMEOUT_S}\n")));
+
+        // Docker does not apply the policy `on-failure` after a reboot.
+        let guide = include_str!("../../../../../docs/guides/installing.md");
+        let options = format!("--restart unless-stopped --stop-timeout {STOP_TIMEOUT_S} ");
+        assert!(guide.contains(&options));
+    }
+
+    #[test]
+    fn time_spans_of_systemctl_are_parsed() {
+        assert_eq!(
+            ["2min\n", "1min 30s", "5.500000s", "500ms", "1h", "infinity"].map(whole_seconds),
+            [Some(120), Some(90), Some(5), Some(0), None, None]
+        );
     }
 
     #[test]
