@@ -8,8 +8,10 @@ mod local_network;
 mod output;
 mod reference;
 mod service;
+mod setup;
 mod task;
 mod update;
+mod upgrade_steps;
 
 use std::path::Path;
 use std::process::{Command, Output};

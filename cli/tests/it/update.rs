@@ -288,10 +288,13 @@ fn update_and_install_script_choose_their_architecture() {
 fn version_names_the_commit_except_to_the_update_that_staged_the_binary() {
     let site = Site::new();
     let printed = site.does("bin/mesh30k --version");
-    // A copy of the source without its repository has no commit to compare.
-    let (code, commit, _) = site.shell(r#"git --git-dir="$TOOLS/../../.git" rev-parse HEAD"#);
+    // A copy of the source may have no repository, and a commit may have followed the build.
+    let (code, commits, _) = site.shell(r#"git --git-dir="$TOOLS/../../.git" rev-list HEAD"#);
     if code == Some(0) {
-        assert_eq!(printed, format!("mesh30k {VERSION} ({})\n", &commit[..9]));
+        let mut expected = commits
+            .lines()
+            .map(|commit| format!("mesh30k {VERSION} ({})\n", &commit[..9]));
+        assert!(expected.any(|line| line == printed), "{printed}");
     }
 
     // Every release stages the new binary under this name, and compares its whole output.

@@ -33,7 +33,7 @@ pub(crate) fn files_to_watch(root: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Reads HEAD without git, which `cargo install --git` does not need.
+/// Reads HEAD without git, which cargo does not need for its checkout.
 fn read_head(root: &Path) -> Option<String> {
     let repository = root.join(".git");
     let head = fs::read_to_string(repository.join("HEAD")).ok()?;
@@ -44,7 +44,7 @@ fn read_head(root: &Path) -> Option<String> {
 }
 
 fn git(root: &Path, arguments: &[&str]) -> Option<String> {
-    // Without `--git-dir`, git would report a repository that merely contains the tree.
+    // Unless we name the repository, git would report one that merely contains the tree.
     let output = Command::new("git")
         .current_dir(root)
         .arg("--git-dir=.git")

@@ -12,12 +12,13 @@ use crate::help::find_option;
 
 /// Paths that cite wrong or former names on purpose, are generated from checked sources, or are not
 /// text.
-const SKIPPED: [&str; 8] = [
+const SKIPPED: [&str; 9] = [
     "CHANGELOG.md",
     "cli/src/help",
     "docs/reference/commands.md",
     "docs/openapi.json",
     "tests/fuzz/corpus",
+    "names.txt",
     ".git",
     "target",
     "node_modules",
