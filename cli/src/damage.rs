@@ -9,7 +9,6 @@ use std::{fs, io};
 
 use anyhow::{Error, Result, anyhow};
 use mesh30k_home::config::datadir::{self, DataDirError, DirLock};
-use mesh30k_home::store::Store;
 use mesh30k_node::data_format::{self, State};
 use mesh30k_platform::files::{TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_runtime::shared_tick;
@@ -36,6 +35,7 @@ pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
         lock => lock?,
     };
     let state = data_format::inspect(dir)?;
+    data_format::recognise(dir)?;
 
     // Repair the files before a migration, which needs them intact. Skip this if a migration was
     // interrupted, because the spare copies may still have the old format.
@@ -43,11 +43,6 @@ pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
         repair_files(dir)?;
     }
 
-    // Opening the store repairs it, which a migration needs. Without a migration, the node does
-    // that when it starts.
-    if matches!(state, State::Older { .. }) {
-        drop(Store::open(dir)?);
-    }
     if state != State::Current {
         data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?;
     }

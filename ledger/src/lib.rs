@@ -129,6 +129,7 @@ pub mod authority;
 pub mod block;
 pub mod checkpoint;
 pub mod codec;
+pub mod conversion;
 mod defence;
 mod due_event;
 pub mod execute;

@@ -100,7 +100,8 @@ pub struct HistoryRow {
     pub reason: Option<Reason>,
     /// The change of the spendable balance. Negative if money left it.
     pub amount_uftns: i128,
-    /// The spendable balance afterwards. Absent if no money moved.
+    /// The spendable balance afterwards. Absent if no money moved, or if a migration has archived
+    /// the row.
     pub balance_uftns: Option<Uftns>,
     /// Absent if the ledger moved the money by itself, for example to pay a grant.
     pub transaction: Option<HistoryTransaction>,

@@ -64,8 +64,8 @@ mod wallet;
 mod wire;
 
 pub use mesh30k_chain_core::{
-    AccountHistoryRow, HistoryCursor, LedgerStore, Mempool, MempoolError, SignatureCache,
-    StoredBlock,
+    AccountHistoryRow, HistoryCursor, LedgerStore, Mempool, MempoolError, OutcomeSummary,
+    SignatureCache, StoredBlock, TransactionSummary,
 };
 
 pub use evidence::{EvidenceKind, EvidenceRow, EvidenceState, EvidenceStore};

@@ -37,7 +37,7 @@ use mesh30k_ledger::types::{AccountId, Hash, Height, TxId, Uftns};
 use mesh30k_membership::mesh::FreezeError;
 use mesh30k_tasks::gate;
 
-use self::rows::{history_row, transaction_row};
+use self::rows::{final_row, history_row, transaction_row};
 use super::routes::Submitted;
 use super::state::{ApiState, Member};
 use crate::http::extract::{Body, Params, Segment, unhex};
@@ -214,6 +214,11 @@ pub(super) async fn transaction(
     Segment(id): Segment<TxId>,
     Params(wait): Params<Wait>,
 ) -> Result<Json<TransactionRow>, ApiError> {
+    let archived = state.ledger().reader().store().archived_transaction(&id);
+    if let Some((height, summary)) = archived.map_err(|error| ApiError::internal(&error))? {
+        return Ok(Json(final_row(id, height, summary.outcome)));
+    }
+
     let status = state
         .ledger()
         .transactions()

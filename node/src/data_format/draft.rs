@@ -4,19 +4,23 @@
 //! ```text
 //! DIR/migration-N.part/obsolete   the relative paths to delete first, each followed by a zero byte
 //! DIR/migration-N.part/new/       the files to move into DIR afterwards
+//! DIR/migration-N.part/scratch/   the step's temporary files, deleted before the commit
 //! ```
 
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use mesh30k_platform::files::{Access, AtomicFile, TEMPORARY_SUFFIX, if_present};
 
 const OBSOLETE_FILE: &str = "obsolete";
 const NEW_DIR: &str = "new";
+const SCRATCH_DIR: &str = "scratch";
+/// The most notices that a start prints. Their file has all of them.
+const ANNOUNCED_MAX: usize = 20;
 
 /// The changes of a migration step, which take effect together after it returns. Each `name` is
 /// relative to the data directory. The spare copy of a changed file is renewed automatically, and
@@ -26,12 +30,52 @@ pub struct Draft {
     dir: PathBuf,
     new_dir: PathBuf,
     obsolete: Vec<u8>,
+    version: usize,
+    /// What to print after the commit.
+    announced: Vec<String>,
 }
 
 impl Draft {
     /// Returns the data directory, which has the old format. A step must not write to it.
     pub fn old_dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// Returns a path for temporary files, which does not exist at first. It is on the draft's file
+    /// system, so a result can be renamed to the path from [`Self::replace`].
+    pub fn scratch_dir(&self) -> PathBuf {
+        path(&self.dir, self.version).join(SCRATCH_DIR)
+    }
+
+    /// Tells the owner what the step has settled: the start prints these sentences, and the file
+    /// `migration-N.txt` keeps them. Call it at most once.
+    ///
+    /// # Errors
+    /// As for [`Self::write`].
+    pub fn tell_owner(&mut self, notices: &[String]) -> io::Result<()> {
+        if notices.is_empty() {
+            return Ok(());
+        }
+        let name = PathBuf::from(format!("migration-{}.txt", self.version));
+        self.write(&name, (notices.join("\n") + "\n").as_bytes())?;
+
+        self.announced = notices.iter().take(ANNOUNCED_MAX).cloned().collect();
+        let file = self.dir.join(name);
+        self.announced
+            .push(format!("{} lists all of these changes.", file.display()));
+        Ok(())
+    }
+
+    /// Like [`Self::write`], for a file that is too large for memory.
+    ///
+    /// # Errors
+    /// As for [`Self::write`].
+    pub fn create(&mut self, name: &Path) -> io::Result<File> {
+        File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(self.replace(name)?)
     }
 
     /// Creates or replaces a file. Only its owner can read it.
@@ -78,26 +122,29 @@ impl Draft {
         Ok(())
     }
 
-    /// Lets `write` fill the draft of `version`, and syncs it. A failure leaves no draft, which
-    /// frees its space.
+    /// Lets `write` fill the draft of `version`, and syncs it. Returns the notices to print. A
+    /// failure leaves no draft, which frees its space.
     pub(super) fn prepare(
         dir: &Path,
         version: usize,
         write: fn(&mut Self) -> io::Result<()>,
         on_change: &dyn Fn(),
-    ) -> io::Result<()> {
+    ) -> io::Result<Vec<String>> {
         let root = path(dir, version);
         if_present(fs::remove_dir_all(&root))?;
 
-        let fill = || -> io::Result<()> {
+        let fill = || -> io::Result<Vec<String>> {
             let mut draft = Self {
                 dir: dir.to_owned(),
                 new_dir: root.join(NEW_DIR),
                 obsolete: Vec::new(),
+                version,
+                announced: Vec::new(),
             };
             make_dir(&draft.new_dir)?;
             on_change();
             write(&mut draft)?;
+            if_present(fs::remove_dir_all(draft.scratch_dir()))?;
             on_change();
             mesh30k_platform::files::create(
                 &root.join(OBSOLETE_FILE),
@@ -106,7 +153,8 @@ impl Draft {
             )?;
             on_change();
             sync_tree(&root)?;
-            sync(dir)
+            sync(dir)?;
+            Ok(draft.announced)
         };
 
         // If the removal fails too, the next attempt repeats it.

@@ -21,6 +21,9 @@ use super::marker;
 pub struct Step {
     /// What the step does, for the owner, such as "add owners to tokens".
     pub summary: &'static str,
+    /// Fails if the directory has the step's old version, but not a layout that the step knows. It
+    /// changes nothing.
+    pub check: fn(&Path) -> io::Result<()>,
     /// Reads the old files and writes the new ones to the draft. It need not be idempotent. It
     /// reports data that it cannot convert as [`ErrorKind::InvalidData`], so that a service manager
     /// does not try again.
@@ -73,6 +76,14 @@ impl<'a> Migration<'a> {
         })
     }
 
+    pub(super) fn recognise(&self) -> Result<(), FormatError> {
+        let State::Older { found } = self.inspect()? else {
+            return Ok(());
+        };
+        let step = &self.steps[found - 1];
+        (step.check)(self.dir).map_err(|source| self.step_failure(found, step, source))
+    }
+
     /// Finishes an interrupted step, and runs all later ones.
     pub(super) fn run(&self, announce: &dyn Fn(&str)) -> Result<(), FormatError> {
         let Some(first) = self.version()? else {
@@ -82,22 +93,16 @@ impl<'a> Migration<'a> {
 
         for (found, step) in (1_usize..).zip(self.steps).skip(first - 1) {
             let next = found + 1;
-            let summary = step.summary;
             announce(&format!(
-                "Migrating {} to data format {next}: {summary}.",
-                self.dir.display()
+                "Migrating {} to data format {next}: {}.",
+                self.dir.display(),
+                step.summary
             ));
-            match Draft::prepare(self.dir, next, step.write, self.on_change) {
-                Ok(()) => self.commit(next)?,
-                Err(error) if is_disk_full(&error) => return Err(self.failure(error)),
-                Err(source) => {
-                    return Err(FormatError::Step {
-                        path: self.dir.to_owned(),
-                        found,
-                        summary,
-                        source,
-                    });
-                }
+            let notices = Draft::prepare(self.dir, next, step.write, self.on_change)
+                .map_err(|source| self.step_failure(found, step, source))?;
+            self.commit(next)?;
+            for notice in &notices {
+                announce(notice);
             }
         }
         Ok(())
@@ -137,6 +142,18 @@ impl<'a> Migration<'a> {
         marker::write(self.dir, version, self.on_change)
             .and_then(|()| draft::apply(self.dir, version, self.on_change))
             .map_err(|error| self.failure(error))
+    }
+
+    fn step_failure(&self, found: usize, step: &Step, source: io::Error) -> FormatError {
+        if is_disk_full(&source) {
+            return self.failure(source);
+        }
+        FormatError::Step {
+            path: self.dir.to_owned(),
+            found,
+            summary: step.summary,
+            source,
+        }
     }
 
     fn failure(&self, source: io::Error) -> FormatError {

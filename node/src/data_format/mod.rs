@@ -8,9 +8,12 @@
 //!   version.
 //! - [`check`] guards every other use of a directory.
 //! - [`migrate`] runs the steps in `node/src/data_format/steps.rs`, at a start and after a restore.
+//! - [`import()`] reads the ledger export of any release.
 
 mod draft;
 mod error;
+mod format_1a;
+mod import;
 mod marker;
 mod migration;
 mod steps;
@@ -23,6 +26,7 @@ use mesh30k_home::config::datadir::{self, DataDir, DirLock};
 
 pub use self::draft::Draft;
 pub use self::error::FormatError;
+pub use self::import::import;
 pub use self::marker::MARKER_PREFIX;
 use self::migration::Migration;
 pub use self::migration::{State, Step};
@@ -81,8 +85,17 @@ pub fn record(dir: &Path, version: usize) -> Result<(), FormatError> {
     })
 }
 
-/// Migrates `dir` to [`VERSION`]. `_lock` is the directory's lock, and `announce` receives a
-/// sentence before each step.
+/// Fails if `dir` has an older version, and the next step does not recognise its content. Changes
+/// nothing, so call it before any repair.
+///
+/// # Errors
+/// [`FormatError::Step`], or as for [`inspect`].
+pub fn recognise(dir: &Path) -> Result<(), FormatError> {
+    Migration::new(dir, STEPS).recognise()
+}
+
+/// Migrates `dir` to [`VERSION`]. `_lock` is the directory's lock. `announce` receives a sentence
+/// before each step, and afterwards the step's notices for the owner.
 ///
 /// # Errors
 /// [`FormatError::DiskFull`], [`FormatError::Step`], [`FormatError::Io`], or as for [`inspect`]. No

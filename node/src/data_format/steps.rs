@@ -3,6 +3,7 @@
 //! To change a stored format, append a step. That also raises the format version. Never change or
 //! remove a step that has been released. `docs/internals/releasing.md` has the rules.
 
+use super::format_1a;
 use super::migration::Step;
 
-pub(super) const STEPS: &[Step] = &[];
+pub(super) const STEPS: &[Step] = &[format_1a::STEP];

@@ -19,10 +19,12 @@ const CHECKPOINT: &str = "checkpoints/own/1";
 const TWO_STEPS: [Step; 2] = [
     Step {
         summary: "first",
+        check: |_| Ok(()),
         write: first,
     },
     Step {
         summary: "second",
+        check: |_| Ok(()),
         write: second,
     },
 ];
@@ -199,6 +201,7 @@ fn replaced_store_loses_its_old_mark() {
         dir.path(),
         &[Step {
             summary: "empty",
+            check: |_| Ok(()),
             write: empty,
         }],
     )
@@ -231,6 +234,7 @@ fn failed_step_changes_nothing() {
     };
     let full = fail(Step {
         summary: "fill",
+        check: |_| Ok(()),
         write: fill_disk,
     });
     assert!(
@@ -239,6 +243,7 @@ fn failed_step_changes_nothing() {
     );
     let transient = fail(Step {
         summary: "slow disk",
+        check: |_| Ok(()),
         write: time_out,
     });
     assert!(
@@ -247,6 +252,7 @@ fn failed_step_changes_nothing() {
     );
     let wrong = fail(Step {
         summary: "wrong",
+        check: |_| Ok(()),
         write: write_in_place,
     });
     assert!(

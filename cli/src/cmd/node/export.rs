@@ -7,11 +7,13 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use mesh30k_chain::database::export;
+use mesh30k_node::data_format;
 use mesh30k_platform::files::Access;
 use serde_json::json;
 
 use super::recover::NodeArgs;
 use crate::files::create_with;
+use crate::output::note;
 use crate::render::Output;
 
 #[derive(Args)]
@@ -62,7 +64,9 @@ impl Import {
     pub(super) fn run(self) -> Result<Output> {
         let lines = File::open(&self.file)
             .with_context(|| format!("cannot read {}", self.file.display()))?;
-        let height = export::import(&self.node.read()?, BufReader::new(lines))?;
+        let height = data_format::import(&self.node.read()?, BufReader::new(lines), &|notice| {
+            note(format_args!("{notice}"));
+        })?;
         let mut out = Output::new(&json!({ "height": height }));
         out.line(format!(
             "imported the state after block {height}; start the node to continue from there"

@@ -246,24 +246,7 @@ fn pay(
     released: &PartReleased,
 ) -> Result<(), ExecError> {
     let price = &released.price;
-    let income = if escrow.capability == Capabilities::INFER {
-        Reason::ModelIncome
-    } else {
-        Reason::TaskIncome
-    };
-    working.uncount_locked(price.total)?;
-    working.credit(&released.worker, price.base, income)?;
-
-    working.add_to_treasury(price.premium)?;
-    let totals = &mut working.globals_mut().totals;
-    totals.carbon_pool = totals
-        .carbon_pool
-        .checked_add(price.carbon)
-        .ok_or(Rejection::AmountOverflow)?;
-    if let Some(listing) = &escrow.listing {
-        let parties = (&escrow.opener, &released.worker);
-        pay_runs(working, listing, parties, price, report.runs)?;
-    }
+    pay_price(working, escrow, &released.worker, price, report.runs)?;
     if let Some(model) = report.model {
         let payer = if Defence::HostPaysRoyalty.is_on() {
             &released.worker
@@ -283,6 +266,36 @@ fn pay(
     let offset = escrow.terms.carbon(released.offset_ug);
     if let Some(mandate) = escrow.mandate {
         mandate_record::adjust(working, &mandate, |used| used.saturating_add(offset))?;
+    }
+    Ok(())
+}
+
+/// Moves a locked price to the host, the funds and the sellers of the program, whose listing counts
+/// `runs` more runs.
+pub(crate) fn pay_price(
+    working: &mut WorkingState<'_>,
+    escrow: &Escrow,
+    worker: &AccountId,
+    price: &Price,
+    runs: u32,
+) -> Result<(), ExecError> {
+    let income = if escrow.capability == Capabilities::INFER {
+        Reason::ModelIncome
+    } else {
+        Reason::TaskIncome
+    };
+    working.uncount_locked(price.total)?;
+    working.credit(worker, price.base, income)?;
+
+    working.add_to_treasury(price.premium)?;
+    let totals = &mut working.globals_mut().totals;
+    totals.carbon_pool = totals
+        .carbon_pool
+        .checked_add(price.carbon)
+        .ok_or(Rejection::AmountOverflow)?;
+    if let Some(listing) = &escrow.listing {
+        let parties = (&escrow.opener, worker);
+        pay_runs(working, listing, parties, price, runs)?;
     }
     Ok(())
 }

@@ -81,8 +81,10 @@ pub use share::Share;
 pub use signature_cache::SignatureCache;
 pub use span::{block_span, transaction_span};
 pub use store::account_history::{AccountHistory, AccountHistoryRow, HistoryCursor};
+pub use store::archive::{ArchivedAmount, ArchivedStep};
 pub use store::carbon::CarbonRange;
 pub use store::export::{ExportError, MAX_EXPORT_LINE_BYTES};
+pub use store::summary::{OutcomeSummary, TransactionSummary, WorkSummary};
 pub use store::{FinalBlock, LedgerStore, StoredBlock};
 pub use sync::chunk_plan::{
     ChunkOutcome, ChunkPlan, ChunkRequest, DueRequests, FAILURES_MAX, IN_FLIGHT_MAX, LATE_MS,

@@ -2,8 +2,10 @@
 //! here.
 
 pub(crate) mod account_history;
+pub(crate) mod archive;
 mod candidate;
 pub(crate) mod carbon;
+mod conversion;
 mod copy;
 pub(crate) mod export;
 mod history;
@@ -13,6 +15,7 @@ mod recovery;
 mod set_changes;
 mod sign_log;
 mod state_cache;
+pub(crate) mod summary;
 mod undo;
 
 use std::sync::atomic::AtomicI64;

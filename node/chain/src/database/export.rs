@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, Read as _, Write};
 
-use mesh30k_chain_core::{ExportError, MAX_EXPORT_LINE_BYTES};
+use mesh30k_chain_core::{ExportError, LedgerStore, MAX_EXPORT_LINE_BYTES};
 use mesh30k_home::config::Config;
 use mesh30k_ledger::genesis::GenesisError;
 use mesh30k_ledger::query;
@@ -68,9 +68,19 @@ pub fn import(config: &Config, file: impl BufRead) -> Result<Height, LedgerFileE
     Ok(tip.height)
 }
 
+/// Copies the ledger of `imported` to a node whose ledger is still at genesis, in one write.
+///
+/// # Errors
+/// As for [`import`].
+pub fn install(config: &Config, imported: &LedgerStore) -> Result<(), LedgerFileError> {
+    let stopped = Stopped::open(config)?;
+    stopped.store.replace_with(imported)?;
+    Ok(stopped.sync().map_err(ExportError::from)?)
+}
+
 /// An iterator over the lines of an export. Each line must end in a newline and fit the line length
 /// limit.
-struct ExportLines<R>(R);
+pub struct ExportLines<R>(pub R);
 
 impl<R: BufRead> Iterator for ExportLines<R> {
     type Item = io::Result<String>;

@@ -45,6 +45,7 @@ pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError
     }
 
     store.prepare().map_err(corrupt)?;
+    query::totals(&store).map_err(corrupt)?;
     let height = query::tip(&store).map_err(corrupt)?.height;
     if store.final_tip()?.map_or(Height(0), |tip| tip.height) != height {
         return Err(StoreError::Corrupt {

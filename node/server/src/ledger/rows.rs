@@ -2,10 +2,7 @@
 
 use mesh30k_api::accounts::{HistoryRow, HistoryTransaction, ReleasedWork};
 use mesh30k_api::transactions::TransactionRow;
-use mesh30k_chain::{AccountHistoryRow, TxStatus};
-use mesh30k_ledger::operation::Operation;
-use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_chain::{AccountHistoryRow, OutcomeSummary, TransactionSummary, TxStatus};
 use mesh30k_ledger::types::{Height, TxId};
 
 /// Builds the API row for a transaction's current status.
@@ -25,16 +22,21 @@ pub(super) fn transaction_row(id: TxId, status: TxStatus) -> TransactionRow {
         TxStatus::Unknown => row("unknown", None),
         TxStatus::Accepted => row("accepted", None),
         TxStatus::Ordered(height) => row("ordered", Some(height)),
-        TxStatus::Final(height, outcome) => TransactionRow {
-            outcome: Some(outcome.to_string()),
-            rejection_code: outcome
-                .rejection()
-                .map(|rejection| rejection.code().to_owned()),
-            succeeded: Some(outcome.is_executed()),
-            fee_uftns: Some(outcome.fee()),
-            created: created(&outcome),
-            ..row("final", Some(height))
-        },
+        TxStatus::Final(height, outcome) => final_row(id, height, OutcomeSummary::of(&outcome)),
+    }
+}
+
+/// Builds the API row for a transaction in the final block `height`.
+pub(super) fn final_row(id: TxId, height: Height, outcome: OutcomeSummary) -> TransactionRow {
+    TransactionRow {
+        id,
+        status: "final".to_owned(),
+        height: Some(height),
+        outcome: Some(outcome.text),
+        succeeded: Some(outcome.rejection_code.is_none()),
+        rejection_code: outcome.rejection_code,
+        fee_uftns: Some(outcome.fee),
+        created: outcome.created,
     }
 }
 
@@ -46,54 +48,30 @@ pub(super) fn history_row(row: &AccountHistoryRow) -> HistoryRow {
         reason: row.reason,
         amount_uftns: row.amount,
         balance_uftns: row.balance,
-        transaction: transaction
-            .map(|((signed, outcome), height)| history_transaction(signed, outcome, height)),
+        transaction: transaction.map(|(summary, height)| history_transaction(summary, height)),
     }
 }
 
-fn history_transaction(
-    signed: &SignedTransaction,
-    outcome: &Outcome,
-    height: Height,
-) -> HistoryTransaction {
-    let (to, memo) = match &signed.tx.op {
-        Operation::Transfer(transfer) => (Some(transfer.to), transfer.memo.clone()),
-        _ => (None, String::new()),
-    };
+fn history_transaction(summary: &TransactionSummary, height: Height) -> HistoryTransaction {
     HistoryTransaction {
-        result: transaction_row(signed.id(), TxStatus::Final(height, outcome.clone())),
-        account: signed.tx.account,
-        nonce: signed.tx.nonce,
-        operation: signed.tx.op.name().to_owned(),
-        to,
-        memo,
-        work: released_work(&signed.tx.op),
-    }
-}
-
-fn released_work(operation: &Operation) -> Option<ReleasedWork> {
-    let Operation::EscrowRelease(release) = operation else {
-        return None;
-    };
-    let report = &release.receipt.report;
-    Some(ReleasedWork {
-        host: report.host,
-        runs: report.runs,
-        tokens: report.tokens,
-    })
-}
-
-/// Returns the ids of the objects that the transaction created.
-fn created(outcome: &Outcome) -> Vec<String> {
-    match outcome {
-        Outcome::Executed { effect, .. } => effect.created(),
-        Outcome::Rejected { .. } => Vec::new(),
+        result: final_row(summary.id, height, summary.outcome.clone()),
+        account: summary.account,
+        nonce: summary.nonce,
+        operation: summary.operation.clone(),
+        to: summary.to,
+        memo: summary.memo.clone(),
+        work: summary.work.map(|work| ReleasedWork {
+            host: work.host,
+            runs: work.runs,
+            tokens: work.tokens,
+        }),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::operation::{Effect, Proposed};
+    use mesh30k_ledger::outcome::Outcome;
     use mesh30k_ledger::rejection::Rejection;
     use mesh30k_ledger::types::{Hash, ProposalId, TimeMs, Track, Uftns};
 

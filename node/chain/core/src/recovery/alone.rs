@@ -83,7 +83,8 @@ pub fn recover_alone(
     account_key: &SecretKey,
     now: TimeMs,
 ) -> Result<Vec<Finalized>, RecoverAloneError> {
-    let tip = query::tip(store)?;
+    let provable = store.provable_state()?;
+    let tip = query::tip(&provable)?;
     let base = store
         .certified_state(tip.height)?
         .filter(|(_, commitment)| commitment.state_root == tip.state_root);
@@ -111,8 +112,14 @@ pub fn recover_alone(
         let survivor =
             query::member(store, me)?.filter(|member| member.account_key == account_key.public());
         let survivor = survivor.ok_or(RecoverAloneError::NotMember)?;
-        let recovery =
-            MemberRecovery::sign(store, base, results, survivor, key.public(), account_key)?;
+        let recovery = MemberRecovery::sign(
+            &provable,
+            base,
+            results,
+            survivor,
+            key.public(),
+            account_key,
+        )?;
         if !recovery.applies_to(&state)? {
             return Err(RecoverAloneError::NotMember);
         }
@@ -124,7 +131,7 @@ pub fn recover_alone(
             return Err(RecoverAloneError::NotSoleAuthority);
         }
         ValidatorSetChange::Restart(sign_restart(
-            store,
+            &provable,
             base,
             results,
             key.public(),

@@ -81,6 +81,9 @@ impl SignedRestart {
             state.push(Arc::new(execution.changes));
         }
 
+        if base == tip.height {
+            state = store.provable_state()?;
+        }
         let built = commitment
             .map(|commitment| OperatorsProof::build(&state, commitment))
             .transpose()?;

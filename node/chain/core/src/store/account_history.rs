@@ -3,6 +3,9 @@
 //! A node may lack blocks, because it has pruned them or a snapshot has skipped them. Each
 //! [`Movement`] has the balance before and after it, so the reader sees where movements are missing,
 //! and inserts a row with their net amount. The rows therefore always add up to the balance.
+//!
+//! The rows of the [archive](super::archive) have no balance. What they leave out counts towards the
+//! opening balance.
 
 use std::sync::Arc;
 
@@ -10,18 +13,15 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::storage::{ScanLimit, StoreError, Table};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::movement::{Movement, Reason, Step};
-use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Height, Uftns};
 
+use super::archive::ArchivedStep;
 use super::carbon::bad_state;
 use super::index::{ACCOUNT_PREFIX, AUTOMATIC_PREFIX, history_key, history_place};
+use super::summary::TransactionSummary;
 use super::{LedgerStore, SKIPPED_KEY, StoredBlock, corrupt, prefixed};
-
-/// A transaction with its outcome.
-type Executed = (SignedTransaction, Outcome);
 
 /// A page of an account's history.
 #[derive(Debug)]
@@ -40,12 +40,12 @@ pub struct AccountHistoryRow {
     /// `None` for [`Reason::MissingBlocks`].
     pub height: Option<Height>,
     /// `None` unless a transaction caused the row.
-    pub transaction: Option<Arc<Executed>>,
+    pub transaction: Option<Arc<TransactionSummary>>,
     /// `None` if no money moved.
     pub reason: Option<Reason>,
     /// The change of the balance, in uFTNS.
     pub amount: i128,
-    /// The balance afterwards. `None` if no money moved.
+    /// The balance afterwards. `None` if no money moved, or if the row is archived.
     pub balance: Option<Uftns>,
 }
 
@@ -63,32 +63,17 @@ impl AccountHistory {
         &mut self,
         account: &AccountId,
         height: Height,
-        transaction: Option<Executed>,
+        transaction: Option<TransactionSummary>,
         mut movements: Vec<Movement>,
     ) {
         let transaction = transaction.map(Arc::new);
         movements.retain(|movement| movement.account == *account);
-        if movements.is_empty() && transaction.is_some() {
-            self.rows.push(AccountHistoryRow {
-                height: Some(height),
-                transaction,
-                reason: None,
-                amount: 0,
-                balance: None,
-            });
-            return;
+        if movements.is_empty() {
+            return self.add_row_without_money(height, transaction);
         }
 
         for movement in movements.iter().rev() {
-            if movement.after != self.opening_balance {
-                self.rows.push(AccountHistoryRow {
-                    height: None,
-                    transaction: None,
-                    reason: Some(Reason::MissingBlocks),
-                    amount: change(movement.after, self.opening_balance),
-                    balance: Some(self.opening_balance),
-                });
-            }
+            self.add_gap_until(movement.after);
             self.rows.push(AccountHistoryRow {
                 height: Some(height),
                 transaction: transaction.clone(),
@@ -98,6 +83,64 @@ impl AccountHistory {
             });
             self.opening_balance = movement.before;
         }
+    }
+
+    /// Like [`Self::add_step`], for an archived step.
+    fn add_archived(&mut self, account: &AccountId, height: Height, archived: ArchivedStep) {
+        let transaction = archived.transaction.map(Arc::new);
+        let mut amounts = archived.amounts;
+        amounts.retain(|amount| amount.account == *account);
+        if amounts.is_empty() {
+            return self.add_row_without_money(height, transaction);
+        }
+
+        for amount in amounts.iter().rev() {
+            // An account held at least what it has just received, so unlisted spending follows.
+            self.add_gap_until(self.opening_balance.max(clamp(amount.uftns)));
+            self.rows.push(AccountHistoryRow {
+                height: Some(height),
+                transaction: transaction.clone(),
+                reason: Some(amount.reason),
+                amount: amount.uftns,
+                balance: None,
+            });
+            self.opening_balance = clamp(i128::from(self.opening_balance.0) - amount.uftns);
+        }
+    }
+
+    fn add_row_without_money(
+        &mut self,
+        height: Height,
+        transaction: Option<Arc<TransactionSummary>>,
+    ) {
+        if transaction.is_some() {
+            self.rows.push(AccountHistoryRow {
+                height: Some(height),
+                transaction,
+                reason: None,
+                amount: 0,
+                balance: None,
+            });
+        }
+    }
+
+    /// Appends the net amount of the missing movements, if the balance after the next older row is
+    /// not the opening balance.
+    fn add_gap_until(&mut self, balance: Uftns) {
+        if balance == self.opening_balance {
+            return;
+        }
+        // The balances between archived rows are unknown.
+        let newer = self.rows.iter().rev().find(|row| row.reason.is_some());
+        let is_known = newer.is_none_or(|row| row.balance.is_some());
+        self.rows.push(AccountHistoryRow {
+            height: None,
+            transaction: None,
+            reason: Some(Reason::MissingBlocks),
+            amount: change(balance, self.opening_balance),
+            balance: is_known.then_some(self.opening_balance),
+        });
+        self.opening_balance = balance;
     }
 }
 
@@ -143,17 +186,17 @@ impl LedgerStore {
             if block.as_ref().map(|stored| stored.block.header.height) != Some(height) {
                 block = self.block(height)?;
             }
-            let (transaction, movements) = match &block {
-                Some(stored) => (
-                    executed_at(stored, step),
-                    stored.movements_at(step).to_vec(),
-                ),
-                None => {
-                    let (receipt, movements) = self.kept_step(height, step)?;
-                    (receipt.map(|it| (it.transaction, it.outcome)), movements)
-                }
-            };
-            page.add_step(account, height, transaction, movements);
+            if let Some(stored) = &block {
+                let movements = stored.movements_at(step).to_vec();
+                page.add_step(account, height, summary_at(stored, step), movements);
+            } else if let Some(archived) = self.archived_step(height, step)? {
+                page.add_archived(account, height, archived);
+            } else {
+                let (receipt, movements) = self.kept_step(height, step)?;
+                let summary =
+                    receipt.map(|it| TransactionSummary::of(&it.transaction, &it.outcome));
+                page.add_step(account, height, summary, movements);
+            }
         }
         Ok(page)
     }
@@ -222,12 +265,17 @@ impl LedgerStore {
     }
 }
 
-fn executed_at(stored: &StoredBlock, step: Step) -> Option<Executed> {
+fn summary_at(stored: &StoredBlock, step: Step) -> Option<TransactionSummary> {
     let index = step.transaction()?;
     let signed = stored.block.transactions.get(index)?;
-    Some((signed.clone(), stored.outcomes.get(index)?.clone()))
+    Some(TransactionSummary::of(signed, stored.outcomes.get(index)?))
 }
 
 fn change(before: Uftns, after: Uftns) -> i128 {
     i128::from(after.0) - i128::from(before.0)
+}
+
+/// Returns the amount that is nearest to `uftns`.
+fn clamp(uftns: i128) -> Uftns {
+    Uftns(u64::try_from(uftns.max(0)).unwrap_or(u64::MAX))
 }

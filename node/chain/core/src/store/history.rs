@@ -371,7 +371,7 @@ fn size_of_entries(entries: &[(Vec<u8>, Vec<u8>)]) -> u64 {
         .sum()
 }
 
-fn place_key(height: Height, index: u32) -> Vec<u8> {
+pub(super) fn place_key(height: Height, index: u32) -> Vec<u8> {
     [
         height.0.to_be_bytes().as_slice(),
         index.to_be_bytes().as_slice(),

@@ -23,7 +23,18 @@ pub(super) fn index_entries(
     movements: &[Movement],
 ) -> impl Iterator<Item = Entry> {
     let (signed, id) = transaction.unzip();
-    let prefix = match signed {
+    index_entries_of(height, step, id, touched(signed, movements))
+}
+
+/// Like [`index_entries`], for a step with the transaction `id` that concerns these distinct
+/// `accounts`.
+pub(super) fn index_entries_of(
+    height: Height,
+    step: Step,
+    id: Option<TxId>,
+    accounts: Vec<AccountId>,
+) -> impl Iterator<Item = Entry> {
+    let prefix = match id {
         Some(_) => ACCOUNT_PREFIX,
         None => AUTOMATIC_PREFIX,
     };
@@ -33,7 +44,7 @@ pub(super) fn index_entries(
             encode(&(height.0, index as u32)),
         )
     });
-    touched(signed, movements)
+    accounts
         .into_iter()
         .map(move |account| (history_key(prefix, &account, height, step), Vec::new()))
         .chain(by_id)

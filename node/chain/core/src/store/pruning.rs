@@ -192,6 +192,21 @@ impl LedgerStore {
         Ok(true)
     }
 
+    /// Keeps the carbon totals of `blocks`, as if they had been stored and then pruned. They must
+    /// follow the pruned blocks, in order.
+    pub fn keep_carbon_of(&self, blocks: &[StoredBlock]) -> Result<(), StoreError> {
+        for of_hour in blocks.chunk_by(|one, next| hour_of(one) == hour_of(next)) {
+            let mut batch = WriteBatch::new();
+            self.keep_history(&mut batch, of_hour, &[])?;
+            if let Some(last) = of_hour.last() {
+                let next = last.block.header.height.next();
+                batch.put(Table::Misc, PRUNED_BELOW_KEY.to_vec(), encode(&next));
+            }
+            self.kv.write(&batch)?;
+        }
+        Ok(())
+    }
+
     /// Returns the last anchor up to `height`, if that block has been pruned.
     pub fn anchor(&self, height: Height) -> Result<Option<Certificate>, StoreError> {
         if height >= self.pruned_below()? {
@@ -222,8 +237,8 @@ impl LedgerStore {
     }
 
     /// Returns the size of the stored blocks and their indexes before compression, without the kept
-    /// history. The first call reads them all, and may miss the blocks that are committed
-    /// meanwhile.
+    /// history and the archive. The first call reads them all, and may miss the blocks that are
+    /// committed meanwhile.
     fn stored_block_bytes(&self) -> Result<u64, StoreError> {
         let opening_bytes = match self.opening_bytes.get() {
             Some(bytes) => *bytes,
@@ -235,7 +250,7 @@ impl LedgerStore {
             }
         };
         let table_bytes = u64::try_from(opening_bytes + self.growth_bytes()).unwrap_or(0);
-        Ok(table_bytes.saturating_sub(self.kept_bytes()?))
+        Ok(table_bytes.saturating_sub(self.kept_bytes()? + self.archived_bytes()?))
     }
 
     fn measure_blocks(&self) -> Result<i64, StoreError> {

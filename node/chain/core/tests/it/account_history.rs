@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesh30k_chain_core::{AccountHistoryRow, LedgerStore};
+use mesh30k_chain_core::{AccountHistoryRow, ArchivedAmount, ArchivedStep, LedgerStore};
 use mesh30k_consensus::storage::{FlushMode, MemDisk, StoreError};
 use mesh30k_ledger::execute::execute_with;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::movement::Reason;
+use mesh30k_ledger::movement::{Reason, Step};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::ChangeSet;
 use mesh30k_ledger::types::{AccountId, Height, Uftns};
@@ -232,4 +232,32 @@ fn copy_says_whether_it_has_the_history() {
         }
         assert_eq!(copy.complete_from().unwrap(), Height(complete_from));
     }
+}
+
+#[test]
+fn archived_rows_add_up_although_they_omit_movements() {
+    let run = Run::new(1, 0);
+    let id = *run.balances.keys().next().unwrap();
+    let balance = run.balance_after(&id, Height(0));
+
+    // The account received more than it has, so it must have spent some in unlisted ways.
+    let amounts = [-5, balance + 100, -7, 3, -1, 2 * balance, -9, 4, 1];
+    for (index, uftns) in amounts.into_iter().enumerate() {
+        let archived = ArchivedStep {
+            transaction: None,
+            amounts: vec![ArchivedAmount {
+                account: id,
+                reason: Reason::Received,
+                uftns,
+            }],
+        };
+        let step = Step::of_transaction(index);
+        run.store.archive(Height(0), &[(step, archived)]).unwrap();
+    }
+
+    let (opening, rows) = whole_history(&run.store, &id);
+    assert_eq!(add_up(opening, &rows).1, balance);
+    let listed = rows.iter().filter(|row| row.height.is_some());
+    assert!(listed.clone().all(|row| row.balance.is_none()));
+    assert_eq!(Vec::from_iter(listed.map(|row| row.amount)), amounts);
 }

@@ -39,16 +39,17 @@ use crate::data_format::Draft;
 /// Converts the node's own state. Returns one sentence for the owner about each thing that was
 /// settled.
 pub(super) fn convert(draft: &mut Draft) -> io::Result<Vec<String>> {
-    scores::convert(draft)?;
+    let mut notices = Vec::from_iter(scores::convert(draft)?);
 
     // Without a store, the node has never run, so it has no journal files either.
     let Some(store) = store::copy(draft)? else {
-        return Ok(Vec::new());
+        return Ok(notices);
     };
     journals::import(draft, &store)?;
 
     let dir = draft.old_dir();
-    convert_tables(&store, dir).map_err(|error| store::failure(dir, error))
+    notices.extend(convert_tables(&store, dir).map_err(|error| store::failure(dir, error))?);
+    Ok(notices)
 }
 
 fn convert_tables(store: &Store, dir: &Path) -> Result<Vec<String>, StoreError> {

@@ -31,15 +31,16 @@ struct Score {
     unchanged: Map<String, Value>,
 }
 
-pub(super) fn convert(draft: &mut Draft) -> io::Result<()> {
+/// Returns a sentence for the owner if there are any scores.
+pub(super) fn convert(draft: &mut Draft) -> io::Result<Option<String>> {
     let path = draft.old_dir().join(FILE);
     let Some(bytes) = if_present(fs::read(&path))? else {
-        return Ok(());
+        return Ok(None);
     };
 
     let is_book = bytes.starts_with(b"{");
     if is_book {
-        return Ok(());
+        return Ok(None);
     }
 
     let mut rows: Vec<Row> = serde_json::from_slice(&bytes).map_err(|error| {
@@ -53,5 +54,11 @@ pub(super) fn convert(draft: &mut Draft) -> io::Result<()> {
     }
 
     let book = json!({"own": rows, "shared_sets": [], "received": [], "suspects": []});
-    draft.write(Path::new(FILE), &serde_json::to_vec_pretty(&book)?)
+    draft.write(Path::new(FILE), &serde_json::to_vec_pretty(&book)?)?;
+
+    Ok((!rows.is_empty()).then(|| {
+        "The scores of models are kept, but do not name a server, so they no longer rank the \
+         models; run `mesh30k model check` again."
+            .to_owned()
+    }))
 }

@@ -37,7 +37,9 @@ pub(super) enum OldEvent {
         id: EscrowId,
         size: EscrowSize,
     },
-    EscrowOpened {},
+    EscrowOpened {
+        id: EscrowId,
+    },
     EscrowClosed {
         id: EscrowId,
     },
@@ -76,7 +78,12 @@ pub(super) struct OldCheckpoint {
 
 #[derive(Deserialize)]
 pub(super) struct EscrowSize {
+    amount: Uftns,
+    reserve: Uftns,
+    /// The number of slots that are not paid yet.
     slots: u32,
+    #[serde(skip)]
+    is_open: bool,
 }
 
 /// A remote run that the requester has decided to pay for.
@@ -89,6 +96,9 @@ pub(super) struct Execution {
     /// True if the requester has computed the same output itself.
     is_verified: bool,
     footprint: Option<Footprint>,
+    /// When it was accepted.
+    #[serde(skip)]
+    at: Option<TimeMs>,
     /// The release and its cost, once the journal shows them.
     #[serde(skip)]
     payment: Option<(TxId, Uftns)>,
@@ -114,8 +124,8 @@ struct Translation<'a> {
     at: TimeMs,
     /// The executions of the parts that are accepted but not finished.
     accepted: BTreeMap<u32, Box<Execution>>,
-    /// The number of unpaid slots of each escrow that may be open.
-    escrows: BTreeMap<EscrowId, u32>,
+    /// The escrows that are signed and not closed.
+    escrows: BTreeMap<EscrowId, EscrowSize>,
     /// The releases that are refunded anywhere in the journal.
     refunded: BTreeSet<TxId>,
     converted: Converted,
@@ -158,6 +168,13 @@ impl OldCheckpoint {
     }
 }
 
+impl EscrowSize {
+    fn locked(&self) -> Uftns {
+        let slot = self.amount.saturating_add(self.reserve);
+        Uftns(slot.0.saturating_mul(self.slots.into()))
+    }
+}
+
 impl Execution {
     /// Returns the part's result, if this node has it without a key from the host.
     fn result(&self) -> Option<PartResult> {
@@ -192,10 +209,27 @@ impl Translation<'_> {
                 let checkpoint = checkpoint.convert();
                 self.push(Event::Checkpointed { part, checkpoint });
             }
-            OldEvent::EscrowSigned { id, size } => _ = self.escrows.insert(id, size.slots),
-            OldEvent::EscrowClosed { id } => _ = self.escrows.remove(&id),
-            OldEvent::EscrowOpened {} | OldEvent::ReleaseSigned {} | OldEvent::Disputed {} => {}
-            OldEvent::Accepted { part, execution } => _ = self.accepted.insert(part, execution),
+            OldEvent::EscrowSigned { id, size } => _ = self.escrows.insert(id, size),
+            OldEvent::EscrowOpened { id } => {
+                if let Some(escrow) = self.escrows.get_mut(&id) {
+                    escrow.is_open = true;
+                    let amount = escrow.locked();
+                    self.note_amount(amount, &format!("locked in escrow {id}"));
+                }
+            }
+            OldEvent::EscrowClosed { id } => {
+                if let Some(escrow) = self.escrows.remove(&id).filter(|it| it.is_open) {
+                    self.note_amount(escrow.locked(), &format!("refunded from escrow {id}"));
+                }
+            }
+            OldEvent::ReleaseSigned {} | OldEvent::Disputed {} => {}
+            OldEvent::Accepted {
+                part,
+                mut execution,
+            } => {
+                execution.at = Some(self.at);
+                self.accepted.insert(part, execution);
+            }
             OldEvent::Paid {
                 part,
                 tx,
@@ -227,8 +261,11 @@ impl Translation<'_> {
                 });
             }
             OldEvent::Unchanged(event) => {
-                if let Event::Finished { part, .. } = *event {
-                    self.accepted.remove(&part);
+                // Today, a part finishes when its output is delivered, and not after its payment.
+                if let Event::Finished { part, .. } = *event
+                    && let Some(execution) = self.accepted.remove(&part)
+                {
+                    self.at = execution.at.unwrap_or(self.at);
                 }
                 self.push(*event);
             }
@@ -241,8 +278,8 @@ impl Translation<'_> {
             return;
         };
         execution.payment = Some((tx, settlement.price.total));
-        if let Some(slots) = self.escrows.get_mut(&execution.slot.escrow) {
-            *slots = slots.saturating_sub(1);
+        if let Some(escrow) = self.escrows.get_mut(&execution.slot.escrow) {
+            escrow.slots = escrow.slots.saturating_sub(1);
         }
         // Today's bill has no refunds, so a refunded payment costs nothing from the start.
         if self.refunded.contains(&tx) {
@@ -334,7 +371,7 @@ impl Translation<'_> {
             "run again"
         };
         self.converted.notices.push(format!(
-            "Task {} cannot collect the {} of its parts that were on other hosts, so they {outcome}.",
+            "Task {} cannot collect the parts that were on other hosts ({}), so they {outcome}.",
             self.submission.spec.id.short(),
             parts.len()
         ));
@@ -353,11 +390,26 @@ impl Translation<'_> {
     }
 
     fn report_escrows(&mut self) {
-        if self.escrows.values().any(|unpaid_slots| *unpaid_slots > 0) {
+        if self
+            .escrows
+            .values()
+            .any(|escrow| !escrow.locked().is_zero())
+        {
             self.converted.notices.push(format!(
                 "What task {} has locked in escrows returns to its payer within 48 hours.",
                 self.submission.spec.id.short()
             ));
+        }
+    }
+
+    /// Keeps an escrow's line in the timeline, which has no stage of its own for it any more.
+    fn note_amount(&mut self, amount: Uftns, what: &str) {
+        if !amount.is_zero() {
+            self.push(Event::Note {
+                part: None,
+                stage: Stage::Paid,
+                detail: format!("{amount} {what}"),
+            });
         }
     }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use mesh30k_consensus::finality::FinalTip;
+use mesh30k_consensus::storage::{ScanLimit, Table, WriteBatch};
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::export::Importer;
 use mesh30k_ledger::finality_proof::{FinalityProofError, check};
@@ -64,6 +65,30 @@ impl LedgerStore {
         let tip = FinalTip::of(&head.header, &head.certificate);
         self.write_import(&changes, &tip, &validator_set_changes)?;
         Ok(tip)
+    }
+
+    /// Atomically replaces the genesis state with the state and the history of `imported`. It
+    /// bypasses the cache, so reopen this store before reading its state.
+    ///
+    /// # Errors
+    /// Returns an [`ExportError`] and leaves the store unchanged.
+    pub fn replace_with(&self, imported: &Self) -> Result<(), ExportError> {
+        if let Some(tip) = self.final_tip()? {
+            return Err(ExportError::NotNew(tip.height));
+        }
+
+        let mut batch = WriteBatch::new();
+        self.delete_state(&mut batch)?;
+        let all = ScanLimit {
+            entries: usize::MAX,
+            bytes: usize::MAX,
+        };
+        for table in [Table::State, Table::Blocks, Table::Misc] {
+            for (key, value) in imported.kv.scan(table, &[], None, all)? {
+                batch.put(table, key, value);
+            }
+        }
+        Ok(self.kv.write(&batch)?)
     }
 }
 
