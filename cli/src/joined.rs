@@ -311,8 +311,15 @@ impl NodePlace {
     /// Returns the path of the node's configuration file. Fails if the directory around it has
     /// another data format.
     pub(crate) fn config_file(&self) -> Result<PathBuf> {
+        let config = self.unmigrated_config_file()?;
+        data_format::check(&config.with_file_name("."))?;
+        Ok(config)
+    }
+
+    /// Like [`Self::config_file`], but also accepts an older data format.
+    fn unmigrated_config_file(&self) -> Result<PathBuf> {
         if let Some(config) = &self.config {
-            data_format::check(&config.with_file_name("."))?;
+            data_format::inspect(&config.with_file_name("."))?;
             return Ok(config.clone());
         }
 
@@ -320,7 +327,7 @@ impl NodePlace {
             `mesh30k join`, or select one with --dir";
         let missing = || JoinedNode::moved().unwrap_or_else(|| UsageError(advice.into()));
         let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(missing)?;
-        data_format::check(folder.path())?;
+        data_format::inspect(folder.path())?;
 
         let config = folder.config_file();
         ensure!(
@@ -357,6 +364,12 @@ impl NodePlace {
     /// Returns the node's data directory.
     pub(crate) fn folder(&self) -> Result<NodeDir> {
         NodeDir::configured(&self.config_file()?)
+    }
+
+    /// Like [`Self::folder`], but also accepts an older data format, because a new version must be
+    /// able to stop the node that it replaces.
+    pub(crate) fn unmigrated_folder(&self) -> Result<NodeDir> {
+        NodeDir::configured(&self.unmigrated_config_file()?)
     }
 }
 

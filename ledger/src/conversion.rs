@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::codec::encode;
-use crate::features::carbon::{CreditRecord, credits};
+use crate::features::carbon::credits;
 use crate::features::dividends;
 use crate::features::escrow::{Escrow, release};
 use crate::features::pricing::Price;
@@ -22,12 +22,7 @@ use crate::{query, smt};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Settlement {
     /// The funds return to their owner.
-    Refund {
-        to: AccountId,
-        amount: Uftns,
-        /// The owner's retired carbon credits that become available again, in micrograms.
-        offset_ug: u64,
-    },
+    Refund { to: AccountId, amount: Uftns },
     /// The funds pay for a part that `escrow` has released.
     Work {
         escrow: EscrowId,
@@ -90,17 +85,7 @@ pub fn convert(
 fn settle(working: &mut WorkingState<'_>, settlements: &[Settlement]) -> Result<(), ExecError> {
     for settlement in settlements {
         match *settlement {
-            Settlement::Refund {
-                to,
-                amount,
-                offset_ug,
-            } => {
-                working.unlock(&to, amount, Reason::Refund)?;
-                if let Some(mut record) = working.read::<CreditRecord>(&CreditRecord::key(&to))? {
-                    record.offset_ug = record.offset_ug.saturating_sub(offset_ug);
-                    working.write(CreditRecord::key(&to), &record);
-                }
-            }
+            Settlement::Refund { to, amount } => working.unlock(&to, amount, Reason::Refund)?,
             Settlement::Work {
                 escrow,
                 worker,

@@ -214,7 +214,7 @@ impl Node {
             Self::Run { place, settings } => {
                 run_configured(&place.repaired_config_file()?, &settings)
             }
-            Self::Stop { place } => background::stop(&place.folder()?),
+            Self::Stop { place } => background::stop(&place.unmigrated_folder()?),
             Self::Identity { place } => {
                 identity(&layers(Some(&place.config_file()?), &[])?.finish()?)
             }

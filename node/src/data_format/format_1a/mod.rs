@@ -25,7 +25,7 @@ pub(super) use self::ledger::export::{EXPORT_START, import};
 use super::{Draft, Step};
 
 pub(super) const STEP: Step = Step {
-    summary: "check the layout, and convert the first one",
+    summary: "update the data of version 0.1",
     check: |dir| Layout::of(dir).map(drop),
     write,
 };

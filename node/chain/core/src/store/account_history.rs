@@ -4,8 +4,8 @@
 //! [`Movement`] has the balance before and after it, so the reader sees where movements are missing,
 //! and inserts a row with their net amount. The rows therefore always add up to the balance.
 //!
-//! The rows of the [archive](super::archive) have no balance. What they leave out counts towards the
-//! opening balance.
+//! The rows of the [archive](super::archive) have no balance. The net amount of what they leave out
+//! is the oldest row.
 
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ impl AccountHistory {
         }
 
         for movement in movements.iter().rev() {
-            self.add_gap_until(movement.after);
+            self.add_gap(movement.after, Some(self.opening_balance));
             self.rows.push(AccountHistoryRow {
                 height: Some(height),
                 transaction: transaction.clone(),
@@ -96,7 +96,7 @@ impl AccountHistory {
 
         for amount in amounts.iter().rev() {
             // An account held at least what it has just received, so unlisted spending follows.
-            self.add_gap_until(self.opening_balance.max(clamp(amount.uftns)));
+            self.add_gap(self.opening_balance.max(clamp(amount.uftns)), None);
             self.rows.push(AccountHistoryRow {
                 height: Some(height),
                 transaction: transaction.clone(),
@@ -124,23 +124,20 @@ impl AccountHistory {
         }
     }
 
-    /// Appends the net amount of the missing movements, if the balance after the next older row is
-    /// not the opening balance.
-    fn add_gap_until(&mut self, balance: Uftns) {
-        if balance == self.opening_balance {
+    /// Appends the net amount of the missing movements, if the balance `before` them is not the
+    /// opening balance. The row shows the balance `after` them, if that is known.
+    fn add_gap(&mut self, before: Uftns, after: Option<Uftns>) {
+        if before == self.opening_balance {
             return;
         }
-        // The balances between archived rows are unknown.
-        let newer = self.rows.iter().rev().find(|row| row.reason.is_some());
-        let is_known = newer.is_none_or(|row| row.balance.is_some());
         self.rows.push(AccountHistoryRow {
             height: None,
             transaction: None,
             reason: Some(Reason::MissingBlocks),
-            amount: change(balance, self.opening_balance),
-            balance: is_known.then_some(self.opening_balance),
+            amount: change(before, self.opening_balance),
+            balance: after,
         });
-        self.opening_balance = balance;
+        self.opening_balance = before;
     }
 }
 
@@ -171,6 +168,7 @@ impl LedgerStore {
             next: None,
         };
         let mut block: Option<StoredBlock> = None;
+        let mut has_reached_archive = false;
         for (steps, (height, step)) in places.into_iter().rev().enumerate() {
             // Count steps as well as rows. A step that was pruned meanwhile adds no row, and the
             // scans above returned only `limit + 1` steps each.
@@ -191,12 +189,17 @@ impl LedgerStore {
                 page.add_step(account, height, summary_at(stored, step), movements);
             } else if let Some(archived) = self.archived_step(height, step)? {
                 page.add_archived(account, height, archived);
+                has_reached_archive = true;
             } else {
                 let (receipt, movements) = self.kept_step(height, step)?;
                 let summary =
                     receipt.map(|it| TransactionSummary::of(&it.transaction, &it.outcome));
                 page.add_step(account, height, summary, movements);
             }
+        }
+
+        if has_reached_archive && page.next.is_none() {
+            page.add_gap(Uftns::ZERO, None);
         }
         Ok(page)
     }

@@ -256,6 +256,7 @@ fn archived_rows_add_up_although_they_omit_movements() {
     }
 
     let (opening, rows) = whole_history(&run.store, &id);
+    assert_eq!(opening, Uftns::ZERO);
     assert_eq!(add_up(opening, &rows).1, balance);
     let listed = rows.iter().filter(|row| row.height.is_some());
     assert!(listed.clone().all(|row| row.balance.is_none()));

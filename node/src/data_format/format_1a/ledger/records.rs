@@ -30,7 +30,7 @@ struct OldTotals {
 
 #[derive(BorshSerialize, BorshDeserialize, Deserialize)]
 pub(super) struct OldEscrow {
-    pub(super) opener: AccountId,
+    opener: AccountId,
     manager: AccountId,
     mandate: Option<Hash>,
     listing: Option<Hash>,
@@ -78,7 +78,7 @@ pub(super) struct LockedPayment {
     pub(super) escrow: EscrowId,
     pub(super) worker: AccountId,
     pub(super) price: Price,
-    pub(super) offset_ug: u64,
+    _offset_ug: u64,
     pub(super) credits_ug: u64,
     _seal: (Hash, Hash),
     pub(super) status: LockStatus,

@@ -11,7 +11,7 @@ use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, EscrowStatus};
 use mesh30k_ledger::query;
 use mesh30k_ledger::records::Due;
 use mesh30k_ledger::state::{ChangeSet, Entry, StateRead};
-use mesh30k_ledger::types::{AccountId, EscrowId, Hash, ProposalId, SpanMs, TimeMs, Uftns};
+use mesh30k_ledger::types::{Hash, ProposalId, SpanMs, TimeMs, Uftns};
 
 use super::keys;
 use super::records::{
@@ -32,8 +32,6 @@ pub(super) struct Plan {
     pub(super) notices: Vec<String>,
     /// The proposal of each stream, by the id of its schedule.
     streams: BTreeMap<Hash, ProposalId>,
-    /// The opener of each escrow that has locked payments.
-    openers: BTreeMap<EscrowId, AccountId>,
 }
 
 impl Plan {
@@ -51,11 +49,12 @@ impl Plan {
             plan.put(key, encode(&(period, paid, paid)));
         }
 
-        // Locked payments refer to escrows, and the due queue refers to schedules.
         for (key, value) in records(state, keys::ESCROWS)? {
             plan.convert_escrow(key, borsh::from_slice(&value)?, now)?;
         }
         plan.settle_locked_payments(state)?;
+
+        // The due queue refers to the schedules, so they come first.
         for (key, value) in records(state, keys::SCHEDULES)? {
             plan.convert_schedule(key, borsh::from_slice(&value)?)?;
         }
@@ -66,52 +65,35 @@ impl Plan {
     }
 
     fn convert_escrow(&mut self, key: Vec<u8>, escrow: OldEscrow, now: TimeMs) -> io::Result<()> {
-        if escrow.locked_parts > 0 {
-            let id: EscrowId = id_in(&key, keys::ESCROWS)?;
-            self.openers.insert(id, escrow.opener);
-
-            // The end of its last lock would have scheduled its deletion.
-            if escrow.status != EscrowStatus::Open {
-                let at = now.plus_ms(CLOSED_ESCROW_MS).0.to_be_bytes();
-                let action = encode(&Due::DeleteEscrow(id));
-                self.put(
-                    [keys::DUE, &[CLEANUP_LANE], &at, &action].concat(),
-                    Vec::new(),
-                );
-            }
+        // The end of a closed escrow's last lock would have scheduled its deletion.
+        if escrow.locked_parts > 0 && escrow.status != EscrowStatus::Open {
+            let at = now.plus_ms(CLOSED_ESCROW_MS).0.to_be_bytes();
+            let action = encode(&Due::DeleteEscrow(id_in(&key, keys::ESCROWS)?));
+            self.put(
+                [keys::DUE, &[CLEANUP_LANE], &at, &action].concat(),
+                Vec::new(),
+            );
         }
         self.put(key, encode(&escrow.convert()));
         Ok(())
     }
 
-    /// Ends each lock as its deadline would: pays a host that has published the key of its output,
-    /// and otherwise refunds the requester.
+    /// Pays each locked payment to its host, even if the key of its output is not published yet. A
+    /// host gave that key to the requester at once, and had an hour to publish it, which it no
+    /// longer can.
     fn settle_locked_payments(&mut self, state: &dyn StateRead) -> io::Result<()> {
         let mut paid = Uftns::ZERO;
-        let mut refunded = Uftns::ZERO;
         for (key, value) in records(state, keys::LOCKED_PAYMENTS)? {
             let payment: LockedPayment = borsh::from_slice(&value)?;
             self.rewritten.insert(key, None);
-            match payment.status {
-                LockStatus::Revealed { .. } => {
-                    paid = paid.saturating_add(payment.price.base);
-                    self.settlements.push(Settlement::Work {
-                        escrow: payment.escrow,
-                        worker: payment.worker,
-                        price: payment.price,
-                        credits_ug: payment.credits_ug,
-                    });
-                }
-                LockStatus::Unrevealed => {
-                    let opener = self.openers.get(&payment.escrow);
-                    refunded = refunded.saturating_add(payment.price.total);
-                    self.settlements.push(Settlement::Refund {
-                        to: *opener.ok_or_else(|| malformed("a locked payment has no escrow"))?,
-                        amount: payment.price.total,
-                        offset_ug: payment.offset_ug,
-                    });
-                }
-                LockStatus::Refunded => {}
+            if !matches!(payment.status, LockStatus::Refunded) {
+                paid = paid.saturating_add(payment.price.base);
+                self.settlements.push(Settlement::Work {
+                    escrow: payment.escrow,
+                    worker: payment.worker,
+                    price: payment.price,
+                    credits_ug: payment.credits_ug,
+                });
             }
         }
 
@@ -124,11 +106,6 @@ impl Plan {
         if !paid.is_zero() {
             self.notices.push(format!(
                 "Payments for work are no longer locked, so hosts have received {paid} early."
-            ));
-        }
-        if !refunded.is_zero() {
-            self.notices.push(format!(
-                "Requesters got {refunded} back for outputs whose keys were never published."
             ));
         }
         Ok(())
@@ -165,7 +142,6 @@ impl Plan {
         self.settlements.push(Settlement::Refund {
             to: from,
             amount: locked,
-            offset_ug: 0,
         });
         self.notices.push(format!(
             "Payment schedules no longer exist, so {from} got {locked} back. It had scheduled \
