@@ -24,6 +24,24 @@ const WIRE_HEADER: &str = "# Written by `make wire-fixtures`: the inputs of test
     are messages, and samples from\n\
     # tests/fuzz/src/samples.rs. Each line has a message, its bytes, and names of variants in it. \
     Never change a released line.\n";
+/// The fixtures of 0.1 also have the messages of the lanes that carry one version, which bind no
+/// later release. An answer's name starts with that of its table.
+const UNSTABLE_IN_FIRST_RELEASE: [&str; 14] = [
+    "BlobRequest",
+    "ConflictRequest",
+    "HealRequest",
+    "ModelRequest",
+    "ReplicaRequest",
+    "TaskCall",
+    "blob-request",
+    "checkpoint-request",
+    "conflict-error",
+    "conflict-request",
+    "heal-request",
+    "job-frame",
+    "model-request",
+    "task-request",
+];
 
 fn entries(folder: &Path) -> BTreeSet<PathBuf> {
     fs::read_dir(folder)
@@ -96,49 +114,58 @@ fn is_understood(messages: &[Message], line: &str) -> bool {
     read.is_some_and(|(again, text)| again == bytes && words.all(|variant| text.contains(variant)))
 }
 
-fn own_wire_fixtures() -> PathBuf {
-    Path::new(FIXTURES).join(RELEASE).join(WIRE)
+/// Returns whether a line binds this release.
+fn is_binding(line: &str) -> bool {
+    let name = line.split([' ', ':']).next().unwrap();
+    !line.starts_with('#') && !UNSTABLE_IN_FIRST_RELEASE.contains(&name)
+}
+
+/// Returns the binding lines of all releases. Each release has only the lines that it has added.
+fn committed_lines() -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    for release in entries(Path::new(FIXTURES)) {
+        let file = release.join(WIRE);
+        if file.exists() {
+            let text = fs::read_to_string(file).unwrap();
+            lines.extend(text.lines().filter(|it| is_binding(it)).map(str::to_owned));
+        }
+    }
+    lines
 }
 
 #[test]
 fn wire_fixtures_of_every_release_are_understood() {
-    let messages = messages();
-    let files = entries(Path::new(FIXTURES))
-        .into_iter()
-        .map(|release| release.join(WIRE));
-    let files: Vec<PathBuf> = files.filter(|file| file.exists()).collect();
     assert!(
-        files
-            .iter()
-            .any(|file| file.ends_with(Path::new("0.1").join(WIRE))),
+        Path::new(FIXTURES).join("0.1").join(WIRE).exists(),
         "the fixtures of 0.1 are missing"
     );
-    for file in files {
-        let text = fs::read_to_string(&file).unwrap();
-        let broken: Vec<&str> = text
-            .lines()
-            .filter(|it| !it.starts_with('#') && !is_understood(&messages, it))
-            .collect();
-        assert!(
-            broken.is_empty(),
-            "a message of {file:?} has changed; append a variant instead: {broken:#?}"
-        );
-    }
+    let messages = messages();
+    let mut broken = committed_lines();
+    broken.retain(|line| !is_understood(&messages, line));
+    assert!(
+        broken.is_empty(),
+        "these messages have changed; append a variant instead: {broken:#?}"
+    );
 }
 
 #[test]
 fn every_variant_has_a_wire_fixture() {
     if std::env::var_os("WRITE_WIRE_FIXTURES").is_some() {
-        write_wire_fixtures();
+        append_wire_fixtures(&missing_lines());
     }
-    let text = fs::read_to_string(own_wire_fixtures()).expect("run `make wire-fixtures`");
-    let committed: BTreeSet<&str> = text.lines().collect();
-    let mut missing = required_lines();
-    missing.retain(|line| !committed.contains(line.as_str()));
+    let missing = missing_lines();
     assert!(
         missing.is_empty(),
         "run `make wire-fixtures` to add these: {missing:#?}"
     );
+}
+
+/// Returns the required lines that no release has, each once.
+fn missing_lines() -> Vec<String> {
+    let mut known = committed_lines();
+    let mut lines = required_lines();
+    lines.retain(|line| known.insert(line.clone()));
+    lines
 }
 
 /// Returns the lines for every variant, and for every corpus input that is a message.
@@ -167,20 +194,16 @@ fn required_lines() -> Vec<String> {
     lines
 }
 
-/// Writes this release's fixtures. It only adds lines, so it cannot hide a changed message.
-fn write_wire_fixtures() {
-    let file = own_wire_fixtures();
+/// Adds lines to this release's fixtures. It removes none, so it cannot hide a changed message.
+fn append_wire_fixtures(lines: &[String]) {
+    let file = Path::new(FIXTURES).join(RELEASE).join(WIRE);
     let mut text = if file.exists() {
         fs::read_to_string(&file).unwrap()
     } else {
         WIRE_HEADER.to_owned()
     };
-    let mut written: BTreeSet<String> = text.lines().map(str::to_owned).collect();
-    for line in required_lines()
-        .into_iter()
-        .filter(|line| written.insert(line.clone()))
-    {
-        text.push_str(&line);
+    for line in lines {
+        text.push_str(line);
         text.push('\n');
     }
     fs::create_dir_all(file.parent().unwrap()).unwrap();

@@ -8,13 +8,14 @@ use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId, TimeMs};
 use mesh30k_membership_core::conflict::{
-    ChallengeResponse, Conflict, ConflictDecision, Decider, Finding, Intake, Observation, Outbox,
-    Resolution, Rule, Suspicion, verify_chain,
+    ChallengeResponse, Conflict, ConflictDecision, ConflictRecord, Decider, Finding, Intake,
+    LogCopy, Observation, Outbox, Resolution, ResolveCommand, Rule, Suspicion, verify_chain,
 };
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::lead::{SectorEntry, SectorState};
+use mesh30k_types::command::SignedCommand;
 use mesh30k_types::time::TimeUs;
-use wire::{Chain, Challenge, ConflictError, ConflictRequest};
+use wire::{Chain, Challenge, ConflictRequest};
 
 use super::MAX_BYTES;
 use crate::common::key;
@@ -155,7 +156,9 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    let mut all = vec![Message::borsh::<ConflictError>("conflict-error")];
-    all.extend(Message::table::<ConflictRequest>("conflict-request"));
-    all
+    vec![
+        Message::borsh::<ConflictRecord>("conflict-record"),
+        Message::borsh::<LogCopy>("conflict-log-copy"),
+        Message::borsh::<SignedCommand<ResolveCommand>>("resolve-command"),
+    ]
 }

@@ -7,10 +7,10 @@ mod checkpoints;
 #[path = "../../../../node/repair/src/heal/wire.rs"]
 mod wire;
 
-use mesh30k_api::heal::{HealAction, HealOutcome, HealStep};
+use mesh30k_api::heal::{HealAction, HealCommand, HealOutcome, HealStep};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, Scope};
-use mesh30k_types::command::MAX_SIGNED_COMMAND_BYTES;
+use mesh30k_types::command::{MAX_SIGNED_COMMAND_BYTES, SignedCommand};
 
 use super::MAX_BYTES;
 use crate::request::Request as _;
@@ -75,9 +75,8 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    let mut all = Message::table::<wire::HealRequest>("heal-request");
-    all.extend(Message::table::<checkpoints::ReplicaRequest>(
-        "checkpoint-request",
-    ));
-    all
+    vec![
+        Message::borsh::<SignedCommand<HealCommand>>("heal-command"),
+        Message::borsh::<checkpoints::EncryptedCheckpoint>("agent-checkpoint"),
+    ]
 }

@@ -102,8 +102,9 @@ pub fn sector_wire(bytes: &[u8]) {
     }
 }
 
-/// Returns every type that nodes exchange. The wire fixtures refer to them by name, so a name must
-/// never change.
+/// Returns the types whose encoding must never change: the messages of gossip and of the stable
+/// lanes, and what other lanes carry that is stored or signed. The wire fixtures refer to them by
+/// name, so a name must never change either.
 pub fn messages() -> Vec<Message> {
     let mut all = vec![
         Message::borsh::<Failure>("failure"),
@@ -119,6 +120,7 @@ pub fn messages() -> Vec<Message> {
         Message::borsh::<admission::TokenFormat>("invitation-token"),
         Message::borsh::<BTreeMap<String, TreeEntry>>("directory-listing"),
         Message::borsh::<OutputIndex>("output-index"),
+        Message::borsh::<blobs::Ticket>("blob-ticket"),
     ];
     all.extend(Message::table::<ledger::SyncRequest>("sync-request"));
     all.extend(Message::table::<ledger::TxMessage>("tx-request"));
@@ -126,12 +128,10 @@ pub fn messages() -> Vec<Message> {
     all.extend(Message::table::<admission::AdmissionRequest>(
         "admission-request",
     ));
-    all.extend(Message::table::<blobs::BlobRequest>("blob-request"));
     all.extend(Message::table::<dial_back::DialBackMessage>(
         "dial-back-request",
     ));
     all.extend(tasks::messages());
-    all.extend(models::messages());
     all.extend(event::messages());
     all.extend(conflicts::messages());
     all.extend(heal::messages());

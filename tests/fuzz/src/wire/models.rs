@@ -14,7 +14,6 @@ use mesh30k_types::caller::CallerKind;
 use wire::{Batch, Consumption, ListedFile, ModelRequest, Open, Read, Terms};
 
 use crate::lanes::MODEL;
-use crate::samples::Message;
 use crate::strict::{choose, strict};
 
 /// Decodes a request or a response of the model lane. Checks a request as a host does, and counts a
@@ -103,8 +102,4 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ),
         ("batch", encode(&(1_u8, batch))),
     ]
-}
-
-pub(crate) fn messages() -> Vec<Message> {
-    Message::table::<ModelRequest>("model-request")
 }

@@ -14,7 +14,8 @@ use mesh30k_tasks_core::order::{Quote, RunId, Signed, Work};
 use mesh30k_tasks_core::run::{Command, Commands, Session, Watch};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::caller::CallerKind;
-use mesh30k_types::connectivity::{Connectivity, Frame};
+use mesh30k_types::checkpoint::Checkpoint;
+use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
@@ -224,7 +225,9 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    let mut all = Message::table::<TaskCall>("task-request");
-    all.push(Message::borsh::<Frame>("job-frame"));
-    all
+    vec![
+        Message::borsh::<Work>("task-work"),
+        Message::borsh::<RunId>("run-id"),
+        Message::borsh::<Checkpoint>("job-checkpoint"),
+    ]
 }
