@@ -27,6 +27,8 @@ mod flusher;
 #[cfg(feature = "rocksdb")]
 mod image;
 mod kv;
+#[cfg(feature = "rocksdb")]
+mod lock;
 mod memory;
 #[cfg(feature = "rocksdb")]
 pub mod recovery;

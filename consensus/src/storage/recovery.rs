@@ -128,6 +128,23 @@ pub fn recover(
     verified
 }
 
+/// Completes a sync of the write-ahead log of the database in `path`.
+///
+/// On macOS, `fsync` leaves data in the drive's cache, and the `rocksdb` crate is compiled without
+/// `F_FULLFSYNC`. [`File::sync_all`] uses that call, which flushes the cache for all files. Other
+/// systems need nothing.
+pub fn flush_drive_cache(path: &Path) -> Result<(), StoreError> {
+    if !cfg!(target_vendor = "apple") {
+        return Ok(());
+    }
+
+    let synced = File::open(path).and_then(|directory| directory.sync_all());
+    synced.map_err(|error| StoreError::Io {
+        action: "flush the drive's cache",
+        reason: error.to_string(),
+    })
+}
+
 /// Returns whether a directory has a table file or a write-ahead log. It need not exist.
 pub fn has_data(path: &Path) -> Result<bool, StoreError> {
     let entries = match fs::read_dir(path) {
@@ -170,9 +187,8 @@ pub(super) fn unreadable(error: io::Error) -> StoreError {
 
 pub(super) fn error_from(action: &'static str, error: &rocksdb::Error) -> StoreError {
     let reason = error.to_string();
-    // RocksDB's C interface reports the subcode of an error only as text.
-    let lowered = reason.to_lowercase();
-    let is_file_missing = lowered.contains("no such file");
+    // RocksDB's C interface reports the subcode of an error only as text, before any path.
+    let is_file_missing = reason.starts_with("IO error: No such file or directory");
     match error.kind() {
         ErrorKind::Corruption => StoreError::Corrupt { reason },
         ErrorKind::IOError if is_file_missing => StoreError::Corrupt { reason },

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DEFAULT_COLUMN_FAMILY_NAME, Env, ErrorKind, IteratorMode, LruCacheOptions, Options,
-    ReadOptions,
+    DEFAULT_COLUMN_FAMILY_NAME, Env, IteratorMode, LruCacheOptions, Options, ReadOptions,
 };
 
 use crate::storage::blocking::wait_for_disk;
 use crate::storage::flusher::Flusher;
+use crate::storage::lock::DirectoryLock;
 use crate::storage::recovery::{self, Mark, Tally, error_from, unreadable};
 use crate::storage::{
     DurableCallback, FatalHandler, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, SyncTime,
@@ -75,6 +75,8 @@ pub struct RocksStore {
     /// The number of batches in the database. It is locked during a write.
     batches: Arc<Mutex<u64>>,
     failed: Arc<AtomicBool>,
+    /// Must be dropped last. An image has no lock.
+    _lock: Option<DirectoryLock>,
 }
 
 impl RocksStore {
@@ -97,6 +99,7 @@ impl RocksStore {
         memory: RocksMemory,
         fatal: FatalHandler,
     ) -> Result<Self, StoreError> {
+        let lock = DirectoryLock::take(path)?;
         start_background_threads();
         let options = database_options(memory);
         let mark = Mark(path.join(MARK_FILE));
@@ -112,7 +115,7 @@ impl RocksStore {
         let cache = Cache::new_lru_cache_opts(&lru);
         let tables = column_families(&cache, memory);
         let db =
-            DB::open_cf_descriptors(&options, path, tables).map_err(|e| open_error(path, &e))?;
+            DB::open_cf_descriptors(&options, path, tables).map_err(|e| error_from("open", &e))?;
         refuse_lost_tables(&db, path)?;
         let batches = Arc::new(Mutex::new(Tally::read(&db)?.check(synced_batches)?));
 
@@ -133,6 +136,7 @@ impl RocksStore {
             db,
             batches,
             failed,
+            _lock: Some(lock),
         })
     }
 
@@ -165,6 +169,7 @@ impl RocksStore {
             db,
             batches: Arc::default(),
             failed: Arc::default(),
+            _lock: None,
         })
     }
 
@@ -390,6 +395,7 @@ fn sync_log(db: &DB, batches: &Mutex<u64>, mark: &Mark) -> Result<(), StoreError
     let covered = *batches.lock();
     db.flush_wal(true)
         .map_err(|e| error_from("sync its log", &e))?;
+    recovery::flush_drive_cache(db.path())?;
     mark.raise(covered);
     Ok(())
 }
@@ -484,15 +490,4 @@ fn table_options(table: Table, cache: &Cache, memory: RocksMemory) -> Options {
 
     options.set_block_based_table_factory(&blocks);
     options
-}
-
-fn open_error(path: &Path, error: &rocksdb::Error) -> StoreError {
-    let reason = error.to_string();
-    let lowered = reason.to_lowercase();
-    if error.kind() == ErrorKind::IOError && lowered.contains("lock") {
-        return StoreError::Locked {
-            path: path.display().to_string(),
-        };
-    }
-    error_from("open", error)
 }

@@ -86,6 +86,17 @@ mod rocks {
     }
 
     #[test]
+    fn other_failure_to_open_is_not_reported_as_lock() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("blockstore");
+        // RocksDB cannot create its identity file.
+        std::fs::create_dir_all(path.join("IDENTITY/taken")).unwrap();
+
+        let opened = RocksStore::open(&path, abort_on_fatal()).map(|_| ());
+        assert!(matches!(opened, Err(StoreError::Io { .. })), "{opened:?}");
+    }
+
+    #[test]
     fn database_locks_persists_and_scans() {
         let folder = tempfile::tempdir().unwrap();
         let store = RocksStore::open(folder.path(), abort_on_fatal()).unwrap();

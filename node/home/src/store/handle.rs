@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh30k_consensus::storage::blocking::wait_for_disk;
-use mesh30k_consensus::storage::recovery::Tally;
+use mesh30k_consensus::storage::recovery::{self, Tally};
 use mesh30k_runtime::clock::monotonic_us;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use rocksdb::{DB, ReadOptions, WriteBatch};
@@ -307,6 +307,8 @@ impl Shared {
         let covered = self.writer()?.batches;
         self.with_db(|db| db.flush_wal(true))?
             .map_err(|error| self.fail(&mut self.writer.lock(), error))?;
+        recovery::flush_drive_cache(&self.path)
+            .map_err(|error| StoreError::recovery(&self.path, error))?;
         *synced = covered;
         database::mark(&self.path).raise(covered);
         Ok(())
