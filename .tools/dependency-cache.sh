@@ -14,14 +14,11 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 [ "${MESH30K_DEPENDENCY_CACHE:-on}" != off ] || exit 0
 
-# Patched crates count as dependencies, so the key covers their source.
-replaced=consensus/base2histogram
 key=$({
     rustc --version --verbose
     printf '%s\n' "${RUSTFLAGS:-}"
     cat Cargo.lock
     sed -n '/^\[profile/,$p' Cargo.toml
-    find "$replaced" -type f -print0 2>/dev/null | sort -z | xargs -0 -r cat
 } | sha256sum | cut -c 1-16)
 caches="${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/dependencies"
 cache="$caches/$key"
@@ -68,8 +65,6 @@ transfer() {
 case "${1:-}" in
 restore)
     [ -d "$cache" ] && [ "$(cat "$stamp" 2>/dev/null)" != "$key" ] && is_same_build "$cache" "$target" || exit 0
-    # Make the patched sources older than their cached artefacts, or cargo would rebuild them.
-    find "$replaced" -type f -exec touch -d 2020-01-01 {} + 2>/dev/null || true
     mkdir -p "$target"
     transfer "$cache" "$(cd "$target" && pwd)"
     touch "$cache"

@@ -1,13 +1,9 @@
 //! Stateless validation of incoming requests. An honest member never sends a request that fails
 //! these checks.
 
-use openraft::EntryPayload;
-use openraft::raft::AppendEntriesRequest;
-use openraft::type_config::AsyncRuntime;
-
+use crate::app::LogPosition;
 use crate::group::MemberId;
-use crate::raft::frame::Request;
-use crate::raft::type_config::{LogId, RaftConfig};
+use crate::raft::format::{AppendRequest, Payload, Request};
 use crate::transport::MAX_ENTRY_BYTES;
 
 /// Maximum log index in a request. It leaves enough indices for later entries, so that no
@@ -25,32 +21,29 @@ pub(crate) enum InvalidRequest {
     )]
     WrongVoteKind,
     #[error("the candidate for term {term} claims to have entry {last} already")]
-    CandidateAhead { term: u64, last: LogId },
+    CandidateAhead { term: u64, last: LogPosition },
     #[error("the snapshot has no log position")]
     EmptySnapshot,
     #[error("the membership of the snapshot at {last} is not among its entries")]
-    SnapshotMembership { last: LogId },
+    SnapshotMembership { last: LogPosition },
     #[error("entry {id} does not follow the previous entry")]
-    NotConsecutive { id: LogId },
+    NotConsecutive { id: LogPosition },
     #[error("the first entry of the log is not a membership")]
     NoInitialMembership,
     #[error("entry {id} has {bytes} bytes; the limit is {MAX_ENTRY_BYTES}")]
-    EntryTooLarge { id: LogId, bytes: usize },
+    EntryTooLarge { id: LogPosition, bytes: usize },
     #[error("the leader of term {term} cannot have entry {id}")]
-    ImpossibleId { term: u64, id: LogId },
+    ImpossibleId { term: u64, id: LogPosition },
 }
 
 /// Checks that a request's vote belongs to its sender and fits the request type, and that its log
 /// ids are possible. A candidate may request votes only for itself. Only a leader may send entries,
 /// snapshots or leadership transfers.
-pub(crate) fn check_request<RT: AsyncRuntime>(
-    request: &Request<RT>,
-    from: MemberId,
-) -> Result<(), InvalidRequest> {
+pub(crate) fn check_request(request: &Request, from: MemberId) -> Result<(), InvalidRequest> {
     let vote = request.vote();
     let is_candidate = matches!(request, Request::Vote(_) | Request::PreVote(_));
-    let term = vote.leader_id.term;
-    let named = vote.leader_id.voted_for;
+    let term = vote.term;
+    let named = vote.voted_for;
     if named != from {
         return Err(InvalidRequest::ForeignVote { from, named });
     }
@@ -60,15 +53,13 @@ pub(crate) fn check_request<RT: AsyncRuntime>(
 
     match request {
         Request::Vote(request) | Request::PreVote(request) => match request.last_log_id {
-            Some(last) if last.leader_id.term >= term => {
-                Err(InvalidRequest::CandidateAhead { term, last })
-            }
+            Some(last) if last.term >= term => Err(InvalidRequest::CandidateAhead { term, last }),
             _ => Ok(()),
         },
         Request::Append(append) => check_append(append),
         Request::Snapshot { meta, .. } => {
             let last = meta.last_log_id.ok_or(InvalidRequest::EmptySnapshot)?;
-            let membership = *meta.last_membership.log_id();
+            let membership = meta.last_membership.log_id;
             if membership.is_none_or(|id| id > last || id.index > last.index) {
                 return Err(InvalidRequest::SnapshotMembership { last });
             }
@@ -78,10 +69,8 @@ pub(crate) fn check_request<RT: AsyncRuntime>(
     }
 }
 
-fn check_append<RT: AsyncRuntime>(
-    append: &AppendEntriesRequest<RaftConfig<RT>>,
-) -> Result<(), InvalidRequest> {
-    let term = append.vote.leader_id.term;
+fn check_append(append: &AppendRequest) -> Result<(), InvalidRequest> {
+    let term = append.vote.term;
     let mut prev = append.prev_log_id;
     if let Some(prev) = prev {
         check_id(prev, term)?;
@@ -93,10 +82,10 @@ fn check_append<RT: AsyncRuntime>(
         if id.index != prev.map_or(0, |prev| prev.index + 1) || Some(id) < prev {
             return Err(InvalidRequest::NotConsecutive { id });
         }
-        if id.index == 0 && !matches!(entry.payload, EntryPayload::Membership(_)) {
+        if id.index == 0 && !matches!(entry.payload, Payload::Membership(_)) {
             return Err(InvalidRequest::NoInitialMembership);
         }
-        if let EntryPayload::Normal(bytes) = &entry.payload
+        if let Payload::Normal(bytes) = &entry.payload
             && bytes.0.len() > MAX_ENTRY_BYTES
         {
             return Err(InvalidRequest::EntryTooLarge {
@@ -111,11 +100,8 @@ fn check_append<RT: AsyncRuntime>(
 
 /// Checks that the leader of `term` can have an entry with this id. Term 0 has only the initial
 /// membership, at index 0.
-fn check_id(id: LogId, term: u64) -> Result<(), InvalidRequest> {
-    if id.leader_id.term > term
-        || id.index > INDEX_MAX
-        || (id.index == 0) != (id.leader_id.term == 0)
-    {
+fn check_id(id: LogPosition, term: u64) -> Result<(), InvalidRequest> {
+    if id.term > term || id.index > INDEX_MAX || (id.index == 0) != (id.term == 0) {
         return Err(InvalidRequest::ImpossibleId { term, id });
     }
     Ok(())
@@ -123,27 +109,27 @@ fn check_id(id: LogId, term: u64) -> Result<(), InvalidRequest> {
 
 #[cfg(test)]
 mod tests {
-    use openraft::impls::TokioRuntime;
-    use openraft::raft::{TransferLeaderRequest, VoteRequest};
-
     use super::*;
-    use crate::app::LogPosition;
     use crate::raft::Opaque;
-    use crate::raft::type_config::{SnapshotMeta, StoredMembership, Vote, log_id};
+    use crate::raft::format::{SnapshotMeta, StoredMembership, TransferRequest, Vote, VoteRequest};
 
     /// Returns one request of each kind with this vote. The flag is `true` for the kinds that a
     /// candidate sends.
-    fn requests(vote: Vote) -> [(Request<TokioRuntime>, bool); 5] {
-        let append = AppendEntriesRequest {
+    fn requests(vote: Vote) -> [(Request, bool); 5] {
+        let append = AppendRequest {
             vote,
             prev_log_id: None,
             entries: vec![],
             leader_commit: None,
         };
-        let last_log_id = Some(log_id(LogPosition { term: 1, index: 1 }));
+        let last_log_id = Some(LogPosition { term: 1, index: 1 });
         let meta = SnapshotMeta {
             last_log_id,
-            last_membership: StoredMembership::new(last_log_id, Default::default()),
+            last_membership: StoredMembership {
+                log_id: last_log_id,
+                membership: Default::default(),
+            },
+            reserved: 0,
         };
         [
             (Request::Vote(VoteRequest::new(vote, None)), true),
@@ -158,7 +144,11 @@ mod tests {
                 false,
             ),
             (
-                Request::TransferLeader(TransferLeaderRequest::new(vote, 2, None)),
+                Request::TransferLeader(TransferRequest {
+                    vote,
+                    to: 2,
+                    last_log_id: None,
+                }),
                 false,
             ),
         ]
@@ -176,7 +166,7 @@ mod tests {
             candidates.map(|is_candidate| !is_candidate)
         );
         for vote in [Vote::new(8, 4), Vote::new_committed(8, 4)] {
-            assert_eq!(admitted(vote, 3), [false; 5], "{vote}");
+            assert_eq!(admitted(vote, 3), [false; 5], "{vote:?}");
         }
     }
 }

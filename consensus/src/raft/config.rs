@@ -7,10 +7,13 @@ use openraft::{Config, SnapshotPolicy};
 use crate::group::{GroupId, MemberId, StoreId};
 use crate::raft::GroupError;
 
+/// Maximum number of entries in one append.
+const ENTRIES_PER_APPEND: u64 = 256;
+
 /// The heartbeat interval and the election timeout of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
-    /// Interval between the leader's heartbeats. openraft discards later answers, so it must exceed
+    /// Interval between the leader's heartbeats. It is also their timeout, so it must exceed
     /// the round trip to a majority. Otherwise an idle leader loses its lease and refuses
     /// proposals.
     pub heartbeat_ms: u64,
@@ -132,14 +135,10 @@ impl GroupConfig {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.retention.snapshot_every),
             max_in_snapshot_log_to_keep: self.retention.keep,
             purge_batch_size: self.retention.purge_batch,
-            // Send a snapshot only to members that are too far behind to catch up from the retained
-            // log.
-            replication_lag_threshold: self
-                .retention
-                .snapshot_every
-                .saturating_add(self.retention.keep)
-                .saturating_mul(4),
-            max_payload_entries: 256,
+            // `add_learner` returns once the learner has the entry that adds it, and lacks at most
+            // one append.
+            replication_lag_threshold: ENTRIES_PER_APPEND,
+            max_payload_entries: ENTRIES_PER_APPEND,
             max_append_entries: Some(256),
             api_channel_size: Some(1024),
             notification_channel_size: Some(4096),

@@ -3,6 +3,9 @@
 //! openraft's own timer waits for the leader's lease, and then for at least the timeout of a vote
 //! request. Both must be long for slow links and disks, so a failover would take two election
 //! timeouts, and every start one. This timer waits one timeout for a leader, and none at a start.
+//!
+//! A leader cannot start an election, even after a leadership transfer has failed. It sends no
+//! more heartbeats, so another voter starts one.
 
 use std::convert::Infallible;
 use std::sync::Weak;

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 
 use crate::group::{GroupId, MemberId};
 use crate::raft::conduct::{Conduct, Offence, OffenceKind};
+use crate::raft::format::Vote;
 use crate::raft::meta::MetaTable;
 use crate::raft::proof::{Electorate, Proof, Stage};
 use crate::raft::rpc_error::{RpcError, TermClaim};
@@ -262,9 +263,10 @@ impl Elections {
         proof
     }
 
-    /// Returns whether the leader of the previous term has resigned.
-    pub(crate) fn follows_resignation(&self, term: u64) -> bool {
-        self.state.lock().resigned_before(term).is_some()
+    /// Returns the vote of the leader of the term before `term`, if that leader has resigned.
+    pub(crate) fn resigned_before(&self, term: u64) -> Option<Vote> {
+        let leader = self.state.lock().resigned_before(term)?;
+        Some(Vote::new_committed(term.checked_sub(1)?, leader))
     }
 
     /// Verifies and keeps a member's vote or pre-vote for this member, which requested it at

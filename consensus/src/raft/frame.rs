@@ -1,20 +1,15 @@
-//! Wire format of Raft requests and responses.
+//! Frames of Raft requests and responses: a version, the sender and a body.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mesh30k_ledger::keys::Signature;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
-use openraft::type_config::AsyncRuntime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::group::{MemberId, StoreId};
-use crate::raft::type_config::{RaftConfig, SnapshotMeta, Vote};
-use crate::raft::{Opaque, Proof};
+use crate::raft::Proof;
+use crate::raft::format::{Request, Response};
 
 /// Frame format version. Frames with any other version are rejected.
 const FRAME_VERSION: u8 = 1;
@@ -65,65 +60,10 @@ pub(crate) struct Sender {
 }
 
 /// The body of a request frame: the request, and the proof of the sender's term or election.
-pub(crate) type RequestBody<RT> = (Request<RT>, Option<Proof>);
+pub(crate) type RequestBody = (Request, Option<Proof>);
 /// The body of a response frame: the response, the proof of the responder's term, and its signed
 /// vote or pre-vote. In a rejection, the signature attests the responder's own term.
-pub(crate) type ResponseBody<RT> = (Response<RT>, Option<Proof>, Option<Signature>);
-
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-pub(crate) enum Request<RT: AsyncRuntime> {
-    Vote(VoteRequest<RaftConfig<RT>>),
-    PreVote(VoteRequest<RaftConfig<RT>>),
-    Append(AppendEntriesRequest<RaftConfig<RT>>),
-    Snapshot {
-        vote: Vote,
-        meta: SnapshotMeta,
-        bytes: Opaque,
-    },
-    TransferLeader(TransferLeaderRequest<RaftConfig<RT>>),
-}
-
-impl<RT: AsyncRuntime> Request<RT> {
-    /// Returns the sender's Raft vote. It contains the sender's term and the id of the leader or
-    /// candidate.
-    pub(crate) fn vote(&self) -> &Vote {
-        match self {
-            Self::Vote(request) | Self::PreVote(request) => &request.vote,
-            Self::Append(request) => &request.vote,
-            Self::Snapshot { vote, .. } => vote,
-            Self::TransferLeader(request) => request.from_leader(),
-        }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-pub(crate) enum Response<RT: AsyncRuntime> {
-    Vote(VoteResponse<RaftConfig<RT>>),
-    PreVote(VoteResponse<RaftConfig<RT>>),
-    Append(AppendEntriesResponse<RaftConfig<RT>>),
-    Snapshot(SnapshotResponse<RaftConfig<RT>>),
-    TransferLeader(TransferLeaderResponse<RaftConfig<RT>>),
-    Refused(String),
-}
-
-impl<RT: AsyncRuntime> Response<RT> {
-    /// Returns the responder's Raft vote if this response rejects a request that carried
-    /// `request_vote`. The requester must adopt the returned vote if it is higher than its own.
-    pub(crate) fn rejecting_vote(&mut self, request_vote: &Vote) -> Option<&mut Vote> {
-        match self {
-            Self::Vote(response) | Self::PreVote(response) => {
-                (!response.vote_granted).then_some(&mut response.vote)
-            }
-            Self::Append(AppendEntriesResponse::HigherVote(vote)) => Some(vote),
-            Self::Snapshot(response) => {
-                (response.vote != *request_vote).then_some(&mut response.vote)
-            }
-            Self::Append(_) | Self::TransferLeader(_) | Self::Refused(_) => None,
-        }
-    }
-}
+pub(crate) type ResponseBody = (Response, Option<Proof>, Option<Signature>);
 
 /// Encodes a frame as version, sender and body.
 pub(crate) fn encode<T: Serialize>(sender: Sender, body: &T) -> Result<Bytes, FrameError> {

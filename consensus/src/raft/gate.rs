@@ -5,19 +5,15 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
-use openraft::raft::AppendEntriesRequest;
-use openraft::type_config::AsyncRuntime;
-use openraft::{EmptyNode, EntryPayload, Membership};
 use parking_lot::Mutex;
 
 use crate::app::EntryPolicy;
 use crate::group::{GroupId, MemberId};
 use crate::raft::OffenceKind;
 use crate::raft::elections::Elections;
-use crate::raft::frame::Request;
+use crate::raft::format::{AppendRequest, Entry, Membership, Payload, Request, Vote};
 use crate::raft::log_check::Local;
 use crate::raft::rpc_error::RpcError;
-use crate::raft::type_config::{Entry, RaftConfig, Vote};
 
 /// Filters requests before they reach Raft.
 ///
@@ -86,9 +82,9 @@ impl Gate {
     }
 
     /// Rejects requests that require a write while the member is read-only.
-    pub(crate) fn check_writable<RT: AsyncRuntime>(
+    pub(crate) fn check_writable(
         &self,
-        request: &Request<RT>,
+        request: &Request,
         me: MemberId,
         is_leader: bool,
     ) -> Result<(), RpcError> {
@@ -97,7 +93,7 @@ impl Gate {
             // Allow heartbeats, so that the member still knows who the leader is. Storing a new
             // term takes only a few bytes.
             Request::Append(append) => !append.entries.is_empty(),
-            Request::TransferLeader(transfer) => *transfer.to_node_id() == me,
+            Request::TransferLeader(transfer) => transfer.to == me,
         };
         if needs_write && !is_leader && self.is_read_only() {
             return Err(RpcError::ReadOnly { me });
@@ -108,31 +104,29 @@ impl Gate {
     pub(crate) fn refused_entry(&self) -> Option<RefusedEntry> {
         let refused = self.refused.lock();
         let Refused {
-            leader: Vote { leader_id, .. },
+            leader,
             entry,
             reason,
         } = refused.as_ref()?;
-        let EntryPayload::Normal(bytes) = &entry.payload else {
+        let Payload::Normal(bytes) = &entry.payload else {
             return None;
         };
-        let leader = leader_id.voted_for;
-        let term = leader_id.term;
         Some(RefusedEntry {
-            leader,
-            term,
+            leader: leader.voted_for,
+            term: leader.term,
             entry: bytes.0.clone(),
             reason: reason.clone(),
         })
     }
 
     /// Checks whether an append may be passed to Raft.
-    pub(crate) fn admit<RT: AsyncRuntime>(
+    pub(crate) fn admit(
         &self,
-        append: &AppendEntriesRequest<RaftConfig<RT>>,
+        append: &AppendRequest,
         local: &Local,
         elections: &Elections,
     ) -> Result<(), RpcError> {
-        let leader = append.vote.leader_id.voted_for;
+        let leader = append.vote.voted_for;
         let check = |entry: &Entry| match (&entry.payload, &self.entry_policy) {
             // Accept entries that are already stored or committed without a check.
             _ if local.has(&entry.log_id)
@@ -140,13 +134,13 @@ impl Gate {
             {
                 Ok(())
             }
-            (EntryPayload::Normal(bytes), Some(entry_policy)) => {
+            (Payload::Normal(bytes), Some(entry_policy)) => {
                 entry_policy(leader, &bytes.0).map_err(RpcError::Policy)
             }
-            (EntryPayload::Membership(membership), _) => {
+            (Payload::Membership(membership), _) => {
                 admit_membership(membership, &append.vote, local, elections)
             }
-            (EntryPayload::Normal(_) | EntryPayload::Blank, _) => Ok(()),
+            (Payload::Normal(_) | Payload::Blank, _) => Ok(()),
         };
 
         // A leader stays refused for as long as its refused entry fails the check.
@@ -179,13 +173,13 @@ impl Gate {
 /// Checks a membership from `leader`, and suspends the leader if no honest member could have sent
 /// it.
 pub(crate) fn admit_membership(
-    membership: &Membership<MemberId, EmptyNode>,
+    membership: &Membership,
     leader: &Vote,
     local: &Local,
     elections: &Elections,
 ) -> Result<(), RpcError> {
-    let member = leader.leader_id.voted_for;
-    let term = leader.leader_id.term;
+    let member = leader.voted_for;
+    let term = leader.term;
     local
         .check_membership(membership, &elections.electorate)
         .map_err(|refused| {

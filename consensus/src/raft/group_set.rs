@@ -241,7 +241,7 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
                     member: self.config.me,
                     store_id: self.config.store_id,
                 };
-                serve::refuse::<RT>(me, GroupError::Unknown { group }.to_string())
+                serve::refuse(me, GroupError::Unknown { group }.to_string())
             }
         }
     }

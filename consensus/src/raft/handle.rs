@@ -18,6 +18,7 @@ use crate::app::{Application, LogPosition};
 use crate::group::{GroupId, MemberId};
 use crate::raft::election_timer::ElectionTimer;
 use crate::raft::elections::Elections;
+use crate::raft::format::Vote;
 use crate::raft::frame::{PeerCheck, Sender};
 use crate::raft::gate::Gate;
 use crate::raft::log_check::LEARNERS_MAX;
@@ -55,6 +56,7 @@ pub struct Group<RT: AsyncRuntime> {
     elections: Arc<Elections>,
     gate: Arc<Gate>,
     in_flight: Arc<AtomicUsize>,
+    vote_at_start: Option<Vote>,
 }
 
 impl<RT: AsyncRuntime> Clone for Group<RT> {
@@ -67,6 +69,7 @@ impl<RT: AsyncRuntime> Clone for Group<RT> {
             elections: Arc::clone(&self.elections),
             gate: Arc::clone(&self.gate),
             in_flight: Arc::clone(&self.in_flight),
+            vote_at_start: self.vote_at_start,
         }
     }
 }
@@ -116,7 +119,8 @@ impl<RT: AsyncRuntime> Group<RT> {
             runtime: PhantomData,
         };
 
-        let log = LogStore::<RT>::new(Arc::new(log));
+        let vote_at_start = log.read_vote().map_err(log_error)?;
+        let log = LogStore::<RT>::new(Arc::new(log)).hide_leader(vote_at_start);
         let log = if machine.may_wait() {
             log.hide_committed()
         } else {
@@ -144,6 +148,7 @@ impl<RT: AsyncRuntime> Group<RT> {
             elections,
             gate,
             in_flight: Arc::new(AtomicUsize::new(0)),
+            vote_at_start,
         })
     }
 
@@ -170,6 +175,10 @@ impl<RT: AsyncRuntime> Group<RT> {
                     me: self.config.me,
                 })
             }
+            Err(RaftError::APIError(other)) => Err(GroupError::Membership {
+                group: self.id(),
+                reason: other.to_string(),
+            }),
             Err(RaftError::Fatal(fatal)) => Err(self.stopped(&fatal)),
         }
     }
@@ -206,7 +215,7 @@ impl<RT: AsyncRuntime> Group<RT> {
         drop(slot);
         match written {
             Ok(written) => Ok(Proposed {
-                position: position(&written.log_id),
+                position: position(written.log_id),
                 response: written.data.0,
             }),
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(forward))) => {
@@ -245,6 +254,7 @@ impl<RT: AsyncRuntime> Group<RT> {
             gate,
             check,
             elections,
+            vote_at_start: self.vote_at_start,
         }
         .serve(me, from, lane, request)
         .await
@@ -308,7 +318,6 @@ impl<RT: AsyncRuntime> Group<RT> {
             .metrics()
             .borrow_watched()
             .last_applied
-            .as_ref()
             .map(position)
     }
 
@@ -474,7 +483,8 @@ impl<RT: AsyncRuntime> Group<RT> {
         self.gate.is_read_only()
     }
 
-    /// Adds a non-voting member and waits until it has caught up. Must be called on the leader.
+    /// Adds a non-voting member and waits until it has caught up, however long that takes. Must be
+    /// called on the leader.
     ///
     /// # Errors
     /// Returns [`GroupError::NotLeader`], [`GroupError::Membership`] or [`GroupError::Stopped`].
@@ -488,7 +498,7 @@ impl<RT: AsyncRuntime> Group<RT> {
                 .borrow_watched()
                 .membership_config,
         );
-        let learners: BTreeSet<MemberId> = membership.membership().learner_ids().collect();
+        let learners: BTreeSet<MemberId> = membership.membership().non_write_voter_ids().collect();
         if learners.len() >= LEARNERS_MAX {
             let removed = self
                 .raft
@@ -524,7 +534,7 @@ impl<RT: AsyncRuntime> Group<RT> {
     /// Stops the group. In-flight proposals fail with [`ProposeError::Stopped`].
     pub async fn shutdown(&self) {
         // An error means that the core task panicked. The group is stopped either way.
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::error!(group = %self.id(), %error, "raft core task terminated abnormally");
         }
     }

@@ -12,14 +12,16 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 
-use crate::raft::RaftLog;
 use crate::raft::type_config::{Entry, LogId, RaftConfig, Vote, log_id, position};
+use crate::raft::{LogError, RaftLog, format};
 use crate::transport::MAX_BATCH_BYTES;
 
 /// Implements openraft's log storage traits for [`RaftLog`]. Clones share the log.
 pub struct LogStore<RT> {
     log: Arc<RaftLog>,
     reports_committed: bool,
+    /// The vote that is reported as uncommitted.
+    hidden_leader: Option<format::Vote>,
     runtime: PhantomData<fn() -> RT>,
 }
 
@@ -38,6 +40,7 @@ impl<RT> LogStore<RT> {
         Self {
             log,
             reports_committed: true,
+            hidden_leader: None,
             runtime: PhantomData,
         }
     }
@@ -53,6 +56,22 @@ impl<RT> LogStore<RT> {
             ..self
         }
     }
+
+    /// Hides from openraft that the candidate of `vote_at_start` has won, so that a restarted group
+    /// can elect a leader at once. openraft would renew the old leader's lease, which only protects
+    /// lease reads. We use none.
+    #[must_use]
+    pub(crate) fn hide_leader(self, vote_at_start: Option<format::Vote>) -> Self {
+        Self {
+            hidden_leader: vote_at_start,
+            ..self
+        }
+    }
+}
+
+fn read(log: &RaftLog, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
+    let entries = log.read(range, max_bytes)?;
+    Ok(entries.into_iter().map(Into::into).collect())
 }
 
 fn indices(range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -74,7 +93,7 @@ impl<RT: AsyncRuntime> RaftLogReader<RaftConfig<RT>> for LogStore<RT> {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        Ok(self.log.read(indices(&range), usize::MAX)?)
+        Ok(read(&self.log, indices(&range), usize::MAX)?)
     }
 
     async fn limited_get_log_entries(
@@ -82,7 +101,7 @@ impl<RT: AsyncRuntime> RaftLogReader<RaftConfig<RT>> for LogStore<RT> {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, io::Error> {
-        Ok(self.log.read(start..end, MAX_BATCH_BYTES)?)
+        Ok(read(&self.log, start..end, MAX_BATCH_BYTES)?)
     }
 
     /// Streams entries one page at a time. This avoids loading a lagging member's whole backlog
@@ -102,7 +121,7 @@ impl<RT: AsyncRuntime> RaftLogReader<RaftConfig<RT>> for LogStore<RT> {
                 if let Some(entry) = page.next() {
                     return Some((Ok(entry), (log, range, page)));
                 }
-                match log.read(range.clone(), MAX_BATCH_BYTES) {
+                match read(&log, range.clone(), MAX_BATCH_BYTES) {
                     Ok(entries) => {
                         range.start = entries.last()?.log_id.index.saturating_add(1);
                         page = entries.into_iter();
@@ -116,7 +135,13 @@ impl<RT: AsyncRuntime> RaftLogReader<RaftConfig<RT>> for LogStore<RT> {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.log.read_vote()?)
+        let Some(mut vote) = self.log.read_vote()? else {
+            return Ok(None);
+        };
+        if Some(vote) == self.hidden_leader {
+            vote.committed = false;
+        }
+        Ok(Some(vote.into()))
     }
 }
 
@@ -138,8 +163,10 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (saved, on_disk) = RaftConfig::<RT>::oneshot();
         // The receiver is dropped only when the group is shutting down.
-        self.log
-            .save_vote(vote, Box::new(move |result| drop(saved.send(result))))?;
+        self.log.save_vote(
+            &(*vote).into(),
+            Box::new(move |result| drop(saved.send(result))),
+        )?;
         let result = on_disk
             .await
             .map_err(|_| io::Error::other("the store stopped before the vote was on disk"))?;
@@ -147,7 +174,7 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        Ok(self.log.save_committed(committed.as_ref().map(position))?)
+        Ok(self.log.save_committed(committed.map(position))?)
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
@@ -169,7 +196,7 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
         let done = Box::new(move |result: Result<(), crate::storage::StoreError>| {
             callback.io_completed(result.map_err(io::Error::from));
         });
-        Ok(self.log.append(entries, done)?)
+        Ok(self.log.append(entries.into_iter().map(Into::into), done)?)
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
@@ -179,6 +206,6 @@ impl<RT: AsyncRuntime> RaftLogStorage<RaftConfig<RT>> for LogStore<RT> {
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), io::Error> {
-        Ok(self.log.purge(position(&upto))?)
+        Ok(self.log.purge(position(upto))?)
     }
 }

@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use openraft::raft::AppendEntriesRequest;
+use openraft::RaftState;
 use openraft::type_config::AsyncRuntime;
-use openraft::{EmptyNode, Membership, RaftState};
 
+use crate::app::LogPosition;
 use crate::group::MemberId;
+use crate::raft::format::{AppendRequest, Membership, Vote};
 use crate::raft::proof::Electorate;
 use crate::raft::rpc_error::RpcError;
-use crate::raft::type_config::{LogId, RaftConfig, Vote};
+use crate::raft::type_config::{RaftConfig, position};
 
 /// Maximum number of learners in a membership. A new voter that never catches up stays a learner.
 pub(crate) const LEARNERS_MAX: usize = 64;
@@ -18,9 +19,9 @@ pub(crate) const LEARNERS_MAX: usize = 64;
 /// A consistent copy of this member's Raft state.
 pub(crate) struct Local {
     pub(crate) vote: Vote,
-    pub(crate) committed: Option<LogId>,
-    last: Option<LogId>,
-    id_at: Box<dyn Fn(u64) -> Option<LogId> + Send + Sync>,
+    pub(crate) committed: Option<LogPosition>,
+    last: Option<LogPosition>,
+    id_at: Box<dyn Fn(u64) -> Option<LogPosition> + Send + Sync>,
     /// The voter sets in effect: one, or two during a membership change.
     voter_sets: Vec<BTreeSet<MemberId>>,
 }
@@ -36,10 +37,10 @@ impl Local {
     pub(crate) fn of<RT: AsyncRuntime>(state: &RaftState<RaftConfig<RT>>) -> Self {
         let ids = state.log_ids.clone();
         Self {
-            vote: *state.vote_ref(),
-            committed: state.local_committed().copied(),
-            last: ids.last().copied(),
-            id_at: Box::new(move |index| ids.get(index)),
+            vote: (*state.vote_ref()).into(),
+            committed: state.local_committed().copied().map(position),
+            last: ids.last().copied().map(position),
+            id_at: Box::new(move |index| ids.get(index).map(position)),
             voter_sets: state
                 .membership_state
                 .effective()
@@ -49,7 +50,7 @@ impl Local {
     }
 
     /// Returns whether the log has an entry with this id.
-    pub(crate) fn has(&self, id: &LogId) -> bool {
+    pub(crate) fn has(&self, id: &LogPosition) -> bool {
         (self.id_at)(id.index) == Some(*id)
     }
 
@@ -60,10 +61,7 @@ impl Local {
     /// entries on different members, and an honest successor inherits one of these logs. The part
     /// of the append that covers committed entries is dropped instead of refused, so that this
     /// member keeps counting towards the quorum.
-    pub(crate) fn fit<RT: AsyncRuntime>(
-        &self,
-        append: &mut AppendEntriesRequest<RaftConfig<RT>>,
-    ) -> Result<(), RpcError> {
+    pub(crate) fn fit(&self, append: &mut AppendRequest) -> Result<(), RpcError> {
         self.raise_inherited_terms(append);
 
         // Drop the part that covers committed entries.
@@ -88,7 +86,7 @@ impl Local {
         // If the last entry is from this leader, the whole log is a prefix of the leader's log.
         let own_end = self
             .last
-            .filter(|last| last.leader_id.term == append.vote.leader_id.term)
+            .filter(|last| last.term == append.vote.term)
             .map(|last| last.index);
         let conflict = log_ids(append)
             .find(|id| Some(id.index) <= own_end && Some(*id) != self.committed && !self.has(id));
@@ -122,15 +120,9 @@ impl Local {
     ///
     /// Only a leader that has inherited the other side of a split order has such entries. If this
     /// member refused them, that leader might never commit again.
-    fn raise_inherited_terms<RT: AsyncRuntime>(
-        &self,
-        append: &mut AppendEntriesRequest<RaftConfig<RT>>,
-    ) {
-        let term = append.vote.leader_id.term;
-        let Some(committed) = self
-            .committed
-            .filter(|committed| committed.leader_id.term < term)
-        else {
+    fn raise_inherited_terms(&self, append: &mut AppendRequest) {
+        let term = append.vote.term;
+        let Some(committed) = self.committed.filter(|committed| committed.term < term) else {
             return;
         };
         let ids = append
@@ -138,7 +130,7 @@ impl Local {
             .iter_mut()
             .chain(append.entries.iter_mut().map(|entry| &mut entry.log_id));
         for id in ids.filter(|id| id.index > committed.index) {
-            id.leader_id.term = id.leader_id.term.max(committed.leader_id.term);
+            id.term = id.term.max(committed.term);
         }
     }
 
@@ -150,11 +142,12 @@ impl Local {
     /// passes.
     pub(crate) fn check_membership(
         &self,
-        membership: &Membership<MemberId, EmptyNode>,
+        membership: &Membership,
         electorate: &Electorate,
     ) -> Result<(), MembershipRefused> {
         let named: BTreeSet<MemberId> = electorate.voters().into_keys().collect();
-        let sets = membership.get_joint_config();
+        let sets = &membership.voter_sets;
+        let voters = membership.voters();
         let (sets_max, learners_max) = if electorate.is_fixed {
             (1, 0)
         } else {
@@ -162,10 +155,8 @@ impl Local {
         };
         let is_well_formed = (1..=sets_max).contains(&sets.len())
             && sets.iter().all(|set| set.len() == named.len())
-            && membership
-                .voter_ids()
-                .all(|voter| membership.get_node(&voter).is_some())
-            && membership.learner_ids().count() <= learners_max;
+            && voters.is_subset(&membership.members)
+            && membership.learners().len() <= learners_max;
 
         let is_seated = |voter: &&MemberId| {
             let own = &self.voter_sets;
@@ -180,7 +171,7 @@ impl Local {
             return Ok(());
         }
 
-        let voters: Vec<MemberId> = membership.voter_ids().take(2 * named.len()).collect();
+        let voters: Vec<MemberId> = voters.into_iter().take(2 * named.len()).collect();
         let reason = RpcError::WrongVoters { voters, named };
         Err(MembershipRefused {
             reason,
@@ -190,29 +181,23 @@ impl Local {
 }
 
 /// Returns the id before an append's entries, followed by the ids of the entries.
-fn log_ids<RT: AsyncRuntime>(
-    append: &AppendEntriesRequest<RaftConfig<RT>>,
-) -> impl Iterator<Item = LogId> {
+fn log_ids(append: &AppendRequest) -> impl Iterator<Item = LogPosition> {
     let entries = append.entries.iter().map(|entry| entry.log_id);
     append.prev_log_id.into_iter().chain(entries)
 }
 
 /// Returns the index at which the log ends after an append.
-fn end_index<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>) -> Option<u64> {
+fn end_index(append: &AppendRequest) -> Option<u64> {
     log_ids(append).last().map(|id| id.index)
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::EntryPayload;
-    use openraft::impls::TokioRuntime;
-
     use super::*;
-    use crate::app::LogPosition;
-    use crate::raft::type_config::{Entry, log_id};
+    use crate::raft::format::{Entry, Payload};
 
-    fn id(term: u64, index: u64) -> LogId {
-        log_id(LogPosition { term, index })
+    fn id(term: u64, index: u64) -> LogPosition {
+        LogPosition { term, index }
     }
 
     /// The leader of term 5 committed entry 10 only here. The next leader still has the entries of
@@ -229,16 +214,16 @@ mod tests {
         };
         let blank = |log_id| Entry {
             log_id,
-            payload: EntryPayload::Blank,
+            payload: Payload::Blank,
         };
-        let mut append = AppendEntriesRequest::<RaftConfig<TokioRuntime>> {
+        let mut append = AppendRequest {
             vote: Vote::new_committed(6, 2),
             prev_log_id: Some(id(4, 9)),
             entries: [id(4, 10), id(4, 11), id(6, 12)].map(blank).into(),
             leader_commit: Some(id(6, 12)),
         };
         assert!(local.fit(&mut append).is_ok());
-        let ids: Vec<LogId> = append.entries.iter().map(|entry| entry.log_id).collect();
+        let ids: Vec<LogPosition> = append.entries.iter().map(|entry| entry.log_id).collect();
         assert_eq!(append.prev_log_id, Some(committed));
         assert_eq!(ids, [id(5, 11), id(6, 12)]);
     }

@@ -11,6 +11,7 @@
 //! - [`GroupConfig`] sets a group's [`Timing`], [`Durability`] and [`Retention`].
 //! - [`RaftLog`] stores the entries. [`LogStore`] and [`StateMachine`] adapt the log and the
 //!   application to openraft.
+//! - [`mod@format`] defines the messages and the stored records.
 //!
 //! # Differences from plain openraft
 //!
@@ -47,9 +48,11 @@
 mod claim;
 mod conduct;
 mod config;
+mod convert;
 mod election_timer;
 mod elections;
 mod error;
+pub mod format;
 mod frame;
 mod gate;
 mod group_set;

@@ -12,16 +12,17 @@ use openraft::errors::{
 use openraft::impls::EmptyNode;
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 
 use crate::group::{GroupId, MemberId};
 use crate::raft::elections::Elections;
-use crate::raft::frame::{PeerCheck, Request, Response, ResponseBody, Sender, decode, encode};
+use crate::raft::format::{AppendResponse, Request, Response, Vote};
+use crate::raft::frame::{PeerCheck, ResponseBody, Sender, decode, encode};
 use crate::raft::rpc_error::RpcError;
-use crate::raft::type_config::{RaftConfig, Snapshot, Vote};
+use crate::raft::type_config::{self, RaftConfig, Snapshot};
 use crate::raft::{OffenceKind, Opaque, Proof, Stage};
 use crate::transport::{RaftLane, Transport, TransportError};
 
@@ -101,16 +102,15 @@ impl<RT: AsyncRuntime> Client<RT> {
         &mut self,
         lane: RaftLane,
         action: RPCTypes,
-        request: &Request<RT>,
+        request: &Request,
         option: &RPCOption,
-    ) -> Result<Response<RT>, Failure<RT>> {
+    ) -> Result<Response, Failure<RT>> {
         let sent_at = self.elections.now();
         let body = (request, self.proof_for(request));
         let frame =
             encode(self.me, &body).map_err(|e| RPCError::Network(NetworkError::from_string(e)))?;
 
-        // openraft gives an append only one heartbeat interval, which leaves no time for an fsync.
-        let ttl = option.hard_ttl().max(self.elections.timeout)
+        let ttl = self.time_limit(option)
             + Duration::from_micros(frame.len() as u64 * 1_000_000 / SLOWEST_BYTES_PER_S);
         let sent = self
             .transport
@@ -135,7 +135,7 @@ impl<RT: AsyncRuntime> Client<RT> {
             }
         };
 
-        let (sender, body) = match decode::<ResponseBody<RT>>(&answer) {
+        let (sender, body) = match decode::<ResponseBody>(&answer) {
             Ok(decoded) => decoded,
             Err(error) => return Err(self.refused(&RpcError::MalformedResponse(error))),
         };
@@ -155,29 +155,41 @@ impl<RT: AsyncRuntime> Client<RT> {
             .map_err(|error| self.refused(&error))
     }
 
-    fn proof_for(&mut self, request: &Request<RT>) -> Option<Proof> {
+    /// Returns how long a response may take, apart from the time to send the request.
+    fn time_limit(&self, option: &RPCOption) -> Duration {
+        match self.lane {
+            // This is the client for heartbeats. The next one waits for this one, so a longer limit
+            // would turn one lost heartbeat into an election.
+            RaftLane::Vote => option.hard_ttl(),
+            // openraft gives an append only one heartbeat interval, which leaves no time for an
+            // fsync.
+            RaftLane::Append | RaftLane::Snapshot => option.hard_ttl().max(self.elections.timeout),
+        }
+    }
+
+    fn proof_for(&mut self, request: &Request) -> Option<Proof> {
         let vote = *request.vote();
         let accepted = self.accepted.take();
         match request {
             Request::Vote(_) | Request::PreVote(_) => self.elections.highest(),
             Request::Append(_) if accepted == Some(vote) => None,
             Request::Append(_) | Request::Snapshot { .. } => {
-                Some(self.elections.own_proof(Stage::Vote, vote.leader_id.term))
+                Some(self.elections.own_proof(Stage::Vote, vote.term))
             }
-            Request::TransferLeader(_) => Some(self.elections.resign(vote.leader_id.term)),
+            Request::TransferLeader(_) => Some(self.elections.resign(vote.term)),
         }
     }
 
     /// Validates a response before openraft sees it, because openraft trusts every field.
     fn verify(
         &mut self,
-        request: &Request<RT>,
-        body: ResponseBody<RT>,
+        request: &Request,
+        body: ResponseBody,
         sent_at: Duration,
-    ) -> Result<Response<RT>, RpcError> {
+    ) -> Result<Response, RpcError> {
         let (mut response, proof, grant) = body;
         let request_vote = *request.vote();
-        let term = request_vote.leader_id.term;
+        let term = request_vote.term;
         let peer = self.target;
         let elections = &self.elections;
         let invalid = |what: &'static str| {
@@ -186,8 +198,8 @@ impl<RT: AsyncRuntime> Client<RT> {
         };
 
         if let Some(vote) = response.rejecting_vote(&request_vote) {
-            let reported = vote.leader_id.term;
-            let candidate = vote.leader_id.voted_for;
+            let reported = vote.term;
+            let candidate = vote.voted_for;
             if request_vote.committed && reported <= term {
                 return invalid("a rejection that has no higher term");
             }
@@ -221,18 +233,18 @@ impl<RT: AsyncRuntime> Client<RT> {
                 granted.vote = request_vote;
             }
             (Request::Append(append), Response::Append(appended)) => match appended {
-                AppendEntriesResponse::PartialSuccess(_) => return invalid("a partial success"),
-                AppendEntriesResponse::Conflict if append.prev_log_id.is_none() => {
+                AppendResponse::PartialSuccess(_) => return invalid("a partial success"),
+                AppendResponse::Conflict if append.prev_log_id.is_none() => {
                     return invalid("a conflict before the first entry");
                 }
-                AppendEntriesResponse::Conflict if self.conflicts >= CONFLICTS_MAX => {
+                AppendResponse::Conflict if self.conflicts >= CONFLICTS_MAX => {
                     return Err(RpcError::TooManyConflicts {
                         peer,
                         limit: CONFLICTS_MAX,
                     });
                 }
                 _ => {
-                    self.conflicts = if appended.is_conflict() {
+                    self.conflicts = if *appended == AppendResponse::Conflict {
                         self.conflicts + 1
                     } else {
                         0
@@ -269,17 +281,23 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         &mut self,
         rpc: AppendEntriesRequest<RaftConfig<RT>>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<RaftConfig<RT>>, Failure<RT>> {
-        match self
-            .call(
-                self.lane,
-                RPCTypes::AppendEntries,
-                &Request::Append(rpc),
-                &option,
-            )
-            .await?
-        {
-            Response::Append(response) => Ok(response),
+    ) -> Result<AppendResult<RaftConfig<RT>>, Failure<RT>> {
+        let prev_log_id = rpc.prev_log_id;
+        let last_log_id = rpc.last_log_id();
+        let request = Request::Append(rpc.into());
+        let response = self
+            .call(self.lane, RPCTypes::AppendEntries, &request, &option)
+            .await?;
+
+        match (response, prev_log_id) {
+            (Response::Append(AppendResponse::Success), _) => Ok(Ok(last_log_id)),
+            // Without a hint, openraft finds the last matching entry by binary search.
+            (Response::Append(AppendResponse::Conflict), Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            (Response::Append(AppendResponse::HigherVote(vote)), _) => {
+                Ok(Err(AppendError::HigherVote(vote.into())))
+            }
             _ => Err(self.mismatch()),
         }
     }
@@ -289,12 +307,12 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         rpc: VoteRequest<RaftConfig<RT>>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftConfig<RT>>, Failure<RT>> {
-        let request = Request::Vote(rpc);
+        let request = Request::Vote(rpc.into());
         match self
             .call(RaftLane::Vote, RPCTypes::Vote, &request, &option)
             .await?
         {
-            Response::Vote(response) => Ok(response),
+            Response::Vote(response) => Ok(response.into()),
             _ => Err(self.mismatch()),
         }
     }
@@ -304,26 +322,26 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         rpc: VoteRequest<RaftConfig<RT>>,
         option: RPCOption,
     ) -> Result<VoteResponse<RaftConfig<RT>>, Failure<RT>> {
-        let request = Request::PreVote(rpc);
+        let request = Request::PreVote(rpc.into());
         match self
             .call(RaftLane::Vote, RPCTypes::Vote, &request, &option)
             .await?
         {
-            Response::PreVote(response) => Ok(response),
+            Response::PreVote(response) => Ok(response.into()),
             _ => Err(self.mismatch()),
         }
     }
 
     async fn full_snapshot(
         &mut self,
-        vote: Vote,
+        vote: type_config::Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<RaftConfig<RT>>, StreamingError<RaftConfig<RT>>> {
         let request = Request::Snapshot {
-            vote,
-            meta: snapshot.meta,
+            vote: vote.into(),
+            meta: (&snapshot.meta).into(),
             bytes: Opaque(snapshot.snapshot),
         };
         let called = self.call(
@@ -334,7 +352,7 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         );
         match RaftConfig::<RT>::select2(cancel, called).await {
             Select2::First(closed) => Err(StreamingError::Closed(closed)),
-            Select2::Second(Ok(Response::Snapshot(response))) => Ok(response),
+            Select2::Second(Ok(Response::Snapshot(vote))) => Ok(SnapshotResponse::new(vote.into())),
             Select2::Second(Ok(_)) => Err(self.mismatch().into()),
             Select2::Second(Err(error)) => Err(error.into()),
         }
@@ -345,12 +363,12 @@ impl<RT: AsyncRuntime> RaftNetworkV2<RaftConfig<RT>> for Client<RT> {
         rpc: TransferLeaderRequest<RaftConfig<RT>>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<RaftConfig<RT>>, Failure<RT>> {
-        let request = Request::TransferLeader(rpc);
+        let request = Request::TransferLeader(rpc.into());
         match self
             .call(RaftLane::Vote, RPCTypes::TransferLeader, &request, &option)
             .await?
         {
-            Response::TransferLeader(response) => Ok(response),
+            Response::TransferLeader(result) => Ok(result.map_err(Into::into)),
             _ => Err(self.mismatch()),
         }
     }

@@ -5,14 +5,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::EntryPayload;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::app::LogPosition;
 use crate::group::GroupId;
+use crate::raft::format::{Entry, Payload, Vote};
 use crate::raft::meta::MetaTable;
-use crate::raft::type_config::{Entry, Vote, position};
 use crate::raft::{Durability, LogError};
 use crate::storage::{DurableCallback, KvStore, ScanLimit, Table, WriteBatch, prefix_end};
 
@@ -127,7 +126,7 @@ impl RaftLog {
         let mut batch = WriteBatch::new();
 
         for entry in entries {
-            let at = position(&entry.log_id);
+            let at = entry.log_id;
             if head.last.is_none() && head.purged.is_none() {
                 // A new log starts at the index of the first entry that the leader sends.
                 head.first = at.index;
@@ -182,9 +181,7 @@ impl RaftLog {
 
         head.last_hash = self.hash_before(&head, keep_to)?;
         head.last = match keep_to.checked_sub(1) {
-            Some(last) if keep_to > head.first => {
-                Some(position(&self.read_one(&head, last)?.log_id))
-            }
+            Some(last) if keep_to > head.first => Some(self.read_one(&head, last)?.log_id),
             _ => None,
         };
 
@@ -225,8 +222,7 @@ impl RaftLog {
                 head.last = None;
                 head.last_hash = head.before_first;
             } else {
-                let last_gone =
-                    position(&self.read_one(&stored_head, stop.saturating_sub(1))?.log_id);
+                let last_gone = self.read_one(&stored_head, stop.saturating_sub(1))?.log_id;
                 head.before_first = self.hash_before(&stored_head, stop)?;
                 head.purged = Some(last_gone);
                 head.first = stop;
@@ -287,8 +283,8 @@ impl RaftLog {
     pub fn entries_from(&self, index: u64) -> Result<Vec<Bytes>, LogError> {
         let entries = self.read(index..u64::MAX, usize::MAX)?;
         let own = entries.into_iter().filter_map(|entry| match entry.payload {
-            EntryPayload::Normal(bytes) => Some(bytes.0),
-            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+            Payload::Normal(bytes) => Some(bytes.0),
+            Payload::Blank | Payload::Membership(_) => None,
         });
         Ok(own.collect())
     }
@@ -301,7 +297,8 @@ impl RaftLog {
         // openraft stores a vote again once its candidate has won. Raft's safety needs only the
         // term and the candidate, so this saves the leader and its voters an fsync each.
         let stored = self.read_vote()?;
-        if vote.committed && stored.is_some_and(|stored| stored.leader_id == vote.leader_id) {
+        if stored.is_some_and(|stored| *vote == Vote::new_committed(stored.term, stored.voted_for))
+        {
             done(self.kv.write(&batch));
         } else {
             self.kv.write_durable(&batch, done);

@@ -7,11 +7,10 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
 
-use crate::app::RestoreRefused;
+use crate::app::{LogPosition, RestoreRefused};
 use crate::group::MemberId;
 use crate::raft::claim::InvalidRequest;
 use crate::raft::frame::{FrameError, PeerRejected};
-use crate::raft::type_config::LogId;
 use crate::transport::RaftLane;
 
 /// The reason why a member rejects a request or a response.
@@ -67,20 +66,23 @@ pub(crate) enum RpcError {
     UntrustedTerm { from: MemberId, term: u64 },
 
     #[error("the entries are older than the committed entry {committed}")]
-    StaleEntries { committed: LogId },
+    StaleEntries { committed: LogPosition },
     #[error("entry {id} would truncate entries that the same leader has sent")]
-    TruncatesOwnEntries { id: LogId },
+    TruncatesOwnEntries { id: LogPosition },
     #[error("the membership has the voters {voters:?}, but the ledger names {named:?}")]
     WrongVoters {
         voters: Vec<MemberId>,
         named: BTreeSet<MemberId>,
     },
     #[error("the snapshot at {last} conflicts with the committed entry {committed}")]
-    SnapshotConflict { last: LogId, committed: LogId },
+    SnapshotConflict {
+        last: LogPosition,
+        committed: LogPosition,
+    },
     #[error(
         "the snapshot at {last} skips too many entries; the highest index in this term is {limit}"
     )]
-    SnapshotTooFar { last: LogId, limit: u64 },
+    SnapshotTooFar { last: LogPosition, limit: u64 },
     #[error(transparent)]
     Restore(#[from] RestoreRefused),
     /// The application's [`EntryPolicy`](crate::app::EntryPolicy) rejected an entry.

@@ -6,23 +6,21 @@ use std::task::Poll;
 use bytes::Bytes;
 use mesh30k_ledger::keys::Signature;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
-};
 use openraft::type_config::AsyncRuntime;
 use openraft::{Instant as _, Raft};
 
 use crate::group::MemberId;
 use crate::raft::claim::check_request;
 use crate::raft::elections::Elections;
-use crate::raft::frame::{
-    PeerCheck, Request, RequestBody, Response, ResponseBody, Sender, decode, encode,
+use crate::raft::format::{
+    AppendRequest, AppendResponse, Request, Response, SnapshotMeta, TransferRequest, Vote,
+    VoteRequest, VoteResponse,
 };
+use crate::raft::frame::{PeerCheck, RequestBody, ResponseBody, Sender, decode, encode};
 use crate::raft::gate::{Gate, admit_membership};
 use crate::raft::log_check::Local;
 use crate::raft::rpc_error::RpcError;
-use crate::raft::type_config::{RaftConfig, Snapshot, Vote, position};
+use crate::raft::type_config::{RaftConfig, Snapshot};
 use crate::raft::{Leadership, OffenceKind, Proof, Stage, StateMachine};
 use crate::transport::RaftLane;
 
@@ -39,14 +37,16 @@ pub(crate) struct Server<'a, RT: AsyncRuntime> {
     /// Validates the sender's data directory id.
     pub(crate) check: &'a PeerCheck,
     pub(crate) elections: &'a Elections,
+    /// The vote that was stored when the group started.
+    pub(crate) vote_at_start: Option<Vote>,
 }
 
 /// Encodes an error response.
-pub(crate) fn refuse<RT: AsyncRuntime>(me: Sender, sentence: String) -> Bytes {
-    reply::<RT>(me, &(Response::Refused(sentence), None, None))
+pub(crate) fn refuse(me: Sender, sentence: String) -> Bytes {
+    reply(me, &(Response::Refused(sentence), None, None))
 }
 
-fn reply<RT: AsyncRuntime>(me: Sender, body: &ResponseBody<RT>) -> Bytes {
+fn reply(me: Sender, body: &ResponseBody) -> Bytes {
     // If encoding fails, send an empty response. The requester rejects it as invalid.
     encode(me, body).unwrap_or_default()
 }
@@ -66,7 +66,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             Err(error) => {
                 let _span = tracing::debug_span!("peer", node = from).entered();
                 tracing::debug!(group = %self.elections.group, ?lane, reason = %error, "raft request refused");
-                refuse::<RT>(me, error.to_string())
+                refuse(me, error.to_string())
             }
         }
     }
@@ -76,7 +76,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         from: MemberId,
         lane: RaftLane,
         frame: &[u8],
-    ) -> Result<ResponseBody<RT>, RpcError> {
+    ) -> Result<ResponseBody, RpcError> {
         let (request, proof) = self.admit(from, lane, frame)?;
         let leadership = Leadership::of(&self.raft.server_metrics().borrow_watched());
         self.gate
@@ -98,44 +98,27 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
                 (Response::PreVote(response), grant)
             }
             Request::Append(append) => (Response::Append(self.append(append, proof).await?), None),
-            Request::Snapshot { vote, meta, bytes } => (
-                Response::Snapshot(
-                    self.install(
-                        vote,
-                        Snapshot {
-                            meta,
-                            snapshot: bytes.0,
-                        },
-                        proof,
-                    )
-                    .await?,
-                ),
-                None,
-            ),
+            Request::Snapshot { vote, meta, bytes } => {
+                let own_vote = self.install(vote, meta, bytes.0, proof).await?;
+                (Response::Snapshot(own_vote), None)
+            }
             Request::TransferLeader(transfer) => (self.transfer(transfer, proof).await?, None),
         };
 
         // A rejection carries the proof of this member's term, so that the requester can adopt it.
-        let own_term = response
-            .rejecting_vote(&request_vote)
-            .map(|vote| vote.leader_id.term);
+        let own_term = response.rejecting_vote(&request_vote).map(|vote| vote.term);
         let proof = match own_term {
             Some(_) => self.elections.highest(),
             None => None,
         };
         // Attest an equal term too. A pre-vote names the term after the requester's own, so that
         // term can be new to the requester.
-        let new_term = own_term.filter(|term| *term >= request_vote.leader_id.term);
+        let new_term = own_term.filter(|term| *term >= request_vote.term);
         let attestation = new_term.and_then(|term| self.elections.attest(term, from));
         Ok((response, proof, grant.or(attestation)))
     }
 
-    fn admit(
-        &self,
-        from: MemberId,
-        lane: RaftLane,
-        frame: &[u8],
-    ) -> Result<RequestBody<RT>, RpcError> {
+    fn admit(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<RequestBody, RpcError> {
         // Check the sender before decoding the frame, because any registered node can send
         // requests. Learners need no exception, because they never send requests.
         if !self.elections.electorate.voters().contains_key(&from) {
@@ -150,7 +133,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             });
         }
 
-        let (sender, (request, proof)) = decode::<RequestBody<RT>>(frame)?;
+        let (sender, (request, proof)) = decode::<RequestBody>(frame)?;
         if sender.member != from {
             return Err(RpcError::Impersonation {
                 from,
@@ -159,7 +142,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         }
         (self.check)(sender.member, &sender.store_id)?;
 
-        let term = request.vote().leader_id.term;
+        let term = request.vote().term;
         check_request(&request, from).map_err(|error| {
             self.elections
                 .suspend_for(from, OffenceKind::InvalidFrame, term, error.into())
@@ -184,25 +167,24 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
     async fn vote(
         &self,
         stage: Stage,
-        mut request: VoteRequest<RaftConfig<RT>>,
+        request: VoteRequest,
         own_term: u64,
         proof: Option<&Proof>,
-    ) -> Result<(VoteResponse<RaftConfig<RT>>, Option<Signature>), RpcError> {
-        let term = request.vote.leader_id.term;
-        let candidate = request.vote.leader_id.voted_for;
+    ) -> Result<(VoteResponse, Option<Signature>), RpcError> {
+        let term = request.vote.term;
+        let candidate = request.vote.voted_for;
         if stage == Stage::PreVote {
             self.elections
                 .conduct(|conduct, now| conduct.on_pre_vote(now, candidate));
         }
         self.elections
             .check_candidate(stage, (term, candidate), own_term, proof)?;
-        // The flag overrides the leader's lease, so it needs the leader's consent.
-        request.leadership_transfer &= self.elections.follows_resignation(term);
+        let checked = request.into_openraft(self.elections.resigned_before(term));
 
         let response = if stage == Stage::PreVote {
-            let read = self
-                .raft
-                .with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
+            let read = self.raft.with_raft_state(|state| {
+                (Vote::from(*state.vote_ref()), state.vote_last_modified())
+            });
             let (own, voted_at) = read.await.map_err(RpcError::raft)?;
             let vote_age = if own.committed {
                 None
@@ -210,8 +192,12 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
                 voted_at.map(|at| at.elapsed())
             };
             self.elections
-                .check_election_over(term, own.leader_id.term, vote_age)?;
-            self.raft.pre_vote(request).await.map_err(RpcError::raft)?
+                .check_election_over(term, own.term, vote_age)?;
+            self.raft
+                .pre_vote(checked)
+                .await
+                .map_err(RpcError::raft)?
+                .into()
         } else if self.elections.has_voted(term, candidate) {
             // Answer a repeated request without Raft, which would restart its election timer.
             // Repeated requests could then postpone the next election indefinitely.
@@ -221,7 +207,11 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
                 last_log_id: None,
             }
         } else {
-            self.raft.vote(request).await.map_err(RpcError::raft)?
+            self.raft
+                .vote(checked)
+                .await
+                .map_err(RpcError::raft)?
+                .into()
         };
 
         let grant = if response.vote_granted {
@@ -247,10 +237,10 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         local: &Local,
         proof: Option<&Proof>,
     ) -> Result<(), RpcError> {
-        let term = vote.leader_id.term;
-        let leader = vote.leader_id.voted_for;
+        let term = vote.term;
+        let leader = vote.voted_for;
         self.elections.check_may_lead(leader, term)?;
-        if *vote != local.vote {
+        if *vote != local.vote && Some(*vote) != self.vote_at_start {
             self.elections.check_elected(term, leader, proof)?;
         }
         Ok(())
@@ -258,14 +248,14 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
 
     async fn append(
         &self,
-        mut append: AppendEntriesRequest<RaftConfig<RT>>,
+        mut append: AppendRequest,
         proof: Option<&Proof>,
-    ) -> Result<AppendEntriesResponse<RaftConfig<RT>>, RpcError> {
+    ) -> Result<AppendResponse, RpcError> {
         let order = self.gate.order.lock().await;
         let local = self.local().await?;
         // Raft would reject an old term too, but would still use its commit index.
-        if append.vote.leader_id.term < local.vote.leader_id.term {
-            return Ok(AppendEntriesResponse::HigherVote(local.vote));
+        if append.vote.term < local.vote.term {
+            return Ok(AppendResponse::HigherVote(local.vote));
         }
 
         self.check_leader(&append.vote, &local, proof)?;
@@ -275,31 +265,33 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
 
         // The first poll queues the request. Later heartbeats must not wait here until its entries
         // are on disk.
-        let mut appended = pin!(self.raft.append_entries(append));
+        let mut appended = pin!(self.raft.append_entries(append.into()));
         let early = futures::poll!(appended.as_mut());
         drop(order);
         let response = match early {
             Poll::Ready(response) => response,
             Poll::Pending => appended.await,
         };
-        response.map_err(RpcError::raft)
+        response.map(Into::into).map_err(RpcError::raft)
     }
 
+    /// Returns this member's vote.
     async fn install(
         &self,
         vote: Vote,
-        snapshot: Snapshot,
+        meta: SnapshotMeta,
+        bytes: Bytes,
         proof: Option<&Proof>,
-    ) -> Result<SnapshotResponse<RaftConfig<RT>>, RpcError> {
+    ) -> Result<Vote, RpcError> {
         let _order = self.gate.order.lock().await;
         let local = self.local().await?;
-        if vote.leader_id.term < local.vote.leader_id.term {
-            return Ok(SnapshotResponse::new(local.vote));
+        if vote.term < local.vote.term {
+            return Ok(local.vote);
         }
         self.check_leader(&vote, &local, proof)?;
 
         // Raft ignores a snapshot that is not newer than the committed entries.
-        if let Some(last) = snapshot.meta.last_log_id
+        if let Some(last) = meta.last_log_id
             && Some(last) > local.committed
         {
             if let Some(committed) = local.committed
@@ -307,34 +299,36 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             {
                 return Err(RpcError::SnapshotConflict { last, committed });
             }
-            let limit = vote.leader_id.term.saturating_mul(INDICES_PER_TERM);
+            let limit = vote.term.saturating_mul(INDICES_PER_TERM);
             if last.index > limit {
                 return Err(RpcError::SnapshotTooFar { last, limit });
             }
 
             admit_membership(
-                snapshot.meta.last_membership.membership(),
+                &meta.last_membership.membership,
                 &vote,
                 &local,
                 self.elections,
             )?;
-            self.machine.admits(position(&last), &snapshot.snapshot)?;
+            self.machine.admits(last, &bytes)?;
         }
 
-        self.raft
-            .install_full_snapshot(vote, snapshot)
-            .await
-            .map_err(RpcError::raft)
+        let snapshot = Snapshot {
+            meta: meta.into(),
+            snapshot: bytes,
+        };
+        let installed = self.raft.install_full_snapshot(vote.into(), snapshot).await;
+        Ok(installed.map_err(RpcError::raft)?.vote.into())
     }
 
     /// Serves a leadership transfer. A suspended leader may send one too, because it only gives up
     /// its role.
     async fn transfer(
         &self,
-        transfer: TransferLeaderRequest<RaftConfig<RT>>,
+        transfer: TransferRequest,
         proof: Option<&Proof>,
-    ) -> Result<Response<RT>, RpcError> {
-        let leader = transfer.from_leader().leader_id;
+    ) -> Result<Response, RpcError> {
+        let leader = transfer.vote;
         // The target begins the next term, and must be able to prove that term to the other
         // members.
         self.elections.check_elected(
@@ -343,9 +337,9 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             proof.filter(|proof| proof.resignation.is_some()),
         )?;
         self.raft
-            .handle_transfer_leader(transfer)
+            .handle_transfer_leader(transfer.into())
             .await
-            .map(Response::TransferLeader)
+            .map(|result| Response::TransferLeader(result.map_err(Into::into)))
             .map_err(RpcError::raft)
     }
 }

@@ -15,16 +15,15 @@ use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::app::{Application, CapacityCheck, LogPosition, RestoreRefused};
 use crate::group::GroupId;
+use crate::raft::format::{Entry, Payload, SnapshotMeta, StoredMembership};
 use crate::raft::meta::MetaTable;
-use crate::raft::type_config::{
-    LogId, RaftConfig, Snapshot, SnapshotMeta, StoredMembership, log_id, position,
-};
+use crate::raft::type_config::{self, LogId, RaftConfig, Snapshot, log_id, position};
 use crate::raft::{LogError, Opaque};
 use crate::storage::{KvStore, Table, WriteBatch};
 use crate::transport::MAX_SNAPSHOT_BYTES;
@@ -117,22 +116,20 @@ impl<RT> StateMachine<RT> {
 }
 
 impl Core {
-    fn apply(
-        &mut self,
-        at: LogPosition,
-        payload: EntryPayload<Opaque, u64, openraft::EmptyNode>,
-    ) -> io::Result<Opaque> {
-        let response = match payload {
-            EntryPayload::Normal(entry) => Opaque(self.app.apply(at, &entry.0).into()),
-            EntryPayload::Blank => {
+    fn apply(&mut self, entry: Entry) -> io::Result<Opaque> {
+        let at = entry.log_id;
+        let response = match entry.payload {
+            Payload::Normal(entry) => Opaque(self.app.apply(at, &entry.0).into()),
+            Payload::Blank => {
                 self.app.skip(at);
                 Opaque::default()
             }
-            EntryPayload::Membership(membership) => {
-                self.memberships
-                    .retain(|known| known.log_id().as_ref().is_none_or(|id| position(id) < at));
-                self.memberships
-                    .push(StoredMembership::new(Some(log_id(at)), membership));
+            Payload::Membership(membership) => {
+                self.memberships.retain(|known| known.log_id < Some(at));
+                self.memberships.push(StoredMembership {
+                    log_id: Some(at),
+                    membership,
+                });
                 let mut batch = WriteBatch::new();
                 self.meta
                     .put(&mut batch, MEMBERSHIPS, MEMBERSHIPS_NAME, &self.memberships)?;
@@ -147,7 +144,7 @@ impl Core {
 
     /// Returns the membership in effect at a position.
     fn membership_at(&self, at: Option<LogPosition>) -> StoredMembership {
-        let in_force = |known: &&StoredMembership| known.log_id().as_ref().map(position) <= at;
+        let in_force = |known: &&StoredMembership| known.log_id <= at;
         self.memberships
             .iter()
             .rev()
@@ -160,57 +157,51 @@ impl Core {
         let taken = self.app.snapshot()?;
         let Some(at) = taken.position else {
             return Ok(Snapshot {
-                meta: SnapshotMeta::default(),
+                meta: SnapshotMeta::default().into(),
                 snapshot: Bytes::new(),
             });
         };
         if let Some(current) = self.current()?
-            && current.meta.last_log_id.as_ref().map(position) >= Some(at)
+            && current.meta.last_log_id.map(position) >= Some(at)
         {
             return Ok(current);
         }
         let meta = SnapshotMeta {
-            last_log_id: Some(log_id(at)),
+            last_log_id: Some(at),
             last_membership: self.membership_at(Some(at)),
+            reserved: 0,
         };
-        let snapshot = Snapshot {
-            meta,
+        self.store(meta.clone(), &taken.bytes, at)?;
+        Ok(Snapshot {
+            meta: meta.into(),
             snapshot: taken.bytes.into(),
-        };
-        self.store(&snapshot, at)?;
-        Ok(snapshot)
+        })
     }
 
-    fn install(&mut self, meta: &SnapshotMeta, bytes: Bytes) -> io::Result<()> {
-        let Some(at) = meta.last_log_id.as_ref().map(position) else {
+    fn install(&mut self, meta: SnapshotMeta, bytes: &[u8]) -> io::Result<()> {
+        let Some(at) = meta.last_log_id else {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "the snapshot has no log position",
             ));
         };
-        self.app.admits(at, &bytes).map_err(io::Error::other)?;
+        self.app.admits(at, bytes).map_err(io::Error::other)?;
 
         // Store the snapshot before the application restores it. If the process crashes between the
         // two steps, startup finds the newer snapshot and installs it again. In the opposite order,
         // such a crash would lose the snapshot's membership.
         self.memberships = vec![meta.last_membership.clone()];
-        self.store(
-            &Snapshot {
-                meta: meta.clone(),
-                snapshot: bytes.clone(),
-            },
-            at,
-        )?;
+        self.store(meta, bytes, at)?;
 
-        self.app.restore(at, &bytes).map_err(io::Error::other)?;
+        self.app.restore(at, bytes).map_err(io::Error::other)?;
         self.applied = Some(at);
         Ok(())
     }
 
     /// Replaces the stored snapshot and drops the memberships that it supersedes.
-    fn store(&mut self, snapshot: &Snapshot, at: LogPosition) -> io::Result<()> {
+    fn store(&mut self, meta: SnapshotMeta, snapshot: &[u8], at: LogPosition) -> io::Result<()> {
         let group = self.group;
-        let bytes = snapshot.snapshot.len();
+        let bytes = snapshot.len();
         let limit = MAX_SNAPSHOT_BYTES;
         if bytes > limit {
             return Err(LogError::SnapshotTooLarge {
@@ -224,23 +215,23 @@ impl Core {
 
         let old = self.meta.read::<SnapshotHead>(SNAPSHOT, SNAPSHOT_NAME)?;
         let old_pieces = old.map_or(0, |old| pieces(usize::try_from(old.bytes).unwrap_or(0)));
-        let hash = *blake3::hash(&snapshot.snapshot).as_bytes();
+        let hash = *blake3::hash(snapshot).as_bytes();
         let head = SnapshotHead {
-            meta: snapshot.meta.clone(),
+            meta,
             bytes: bytes as u64,
             hash,
         };
 
         let in_force = self.membership_at(Some(at));
         let mut memberships = vec![in_force];
-        let newer = |known: &&StoredMembership| known.log_id().as_ref().map(position) > Some(at);
+        let newer = |known: &&StoredMembership| known.log_id > Some(at);
         memberships.extend(self.memberships.iter().filter(newer).cloned());
 
         let mut batch = WriteBatch::new();
         self.meta.put(&mut batch, SNAPSHOT, SNAPSHOT_NAME, &head)?;
         self.meta
             .put(&mut batch, MEMBERSHIPS, MEMBERSHIPS_NAME, &memberships)?;
-        for (number, piece) in snapshot.snapshot.chunks(PIECE_BYTES).enumerate() {
+        for (number, piece) in snapshot.chunks(PIECE_BYTES).enumerate() {
             batch.put(Table::RaftMeta, self.meta.key(&piece_tag(number)), piece);
         }
         for number in pieces(bytes)..old_pieces {
@@ -273,7 +264,7 @@ impl Core {
             ));
         }
         Ok(Some(Snapshot {
-            meta: head.meta,
+            meta: head.meta.into(),
             snapshot: bytes.into(),
         }))
     }
@@ -292,9 +283,14 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
     type SnapshotData = Bytes;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
+    async fn applied_state(
+        &mut self,
+    ) -> Result<(Option<LogId>, type_config::StoredMembership), io::Error> {
         let core = self.core.lock();
-        Ok((core.applied.map(log_id), core.membership_at(core.applied)))
+        Ok((
+            core.applied.map(log_id),
+            core.membership_at(core.applied).into(),
+        ))
     }
 
     async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
@@ -310,10 +306,7 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
             {
                 RaftConfig::<RT>::sleep(CAPACITY_POLL).await;
             }
-            let response = self
-                .core
-                .lock()
-                .apply(position(&entry.log_id), entry.payload)?;
+            let response = self.core.lock().apply(entry.into())?;
             if let Some(responder) = responder {
                 responder.send(response);
             }
@@ -327,10 +320,10 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
 
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta,
+        meta: &type_config::SnapshotMeta,
         snapshot: Bytes,
     ) -> Result<(), io::Error> {
-        self.core.lock().install(meta, snapshot)
+        self.core.lock().install(meta.into(), &snapshot)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use openraft::impls::{BoxedErrorSource, EmptyNode, InlineBatch, ProgressResponder};
 use openraft::type_config::AsyncRuntime;
 use openraft::vote::RaftLeaderId;
-use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
+use openraft::{ChangeMembers, EntryPayload, OptionalSend, RaftTypeConfig};
 
 use crate::app::LogPosition;
 use crate::group::MemberId;
@@ -22,13 +22,13 @@ pub struct RaftConfig<RT>(PhantomData<fn() -> RT>);
 type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, MemberId>;
 pub(crate) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(crate) type LogId = openraft::LogId<CommittedLeaderId>;
-pub(crate) type Payload = EntryPayload<Opaque, MemberId, EmptyNode>;
+pub(crate) type Membership = openraft::Membership<MemberId, EmptyNode>;
+type Payload = EntryPayload<Opaque, Membership>;
 pub(crate) type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 pub(crate) type Vote = openraft::Vote<LeaderId>;
-pub(crate) type StoredMembership =
-    openraft::StoredMembership<CommittedLeaderId, MemberId, EmptyNode>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, MemberId, EmptyNode>;
-pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, MemberId, EmptyNode, bytes::Bytes>;
+pub(crate) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
+pub(crate) type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
+pub(crate) type Snapshot = openraft::Snapshot<CommittedLeaderId, Membership, bytes::Bytes>;
 
 impl<RT: AsyncRuntime> RaftTypeConfig for RaftConfig<RT> {
     type D = Opaque;
@@ -38,6 +38,8 @@ impl<RT: AsyncRuntime> RaftTypeConfig for RaftConfig<RT> {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<MemberId, EmptyNode>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = RT;
@@ -53,7 +55,7 @@ impl<RT: AsyncRuntime> RaftTypeConfig for RaftConfig<RT> {
 }
 
 /// Converts an openraft log id to a position.
-pub(crate) fn position(id: &LogId) -> LogPosition {
+pub(crate) fn position(id: LogId) -> LogPosition {
     LogPosition {
         term: id.leader_id.term,
         index: id.index,

@@ -10,21 +10,12 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
 /// Interval of the shared tick.
 const TICK: Duration = Duration::from_millis(250);
-/// Threshold below which deadlines are not rounded up to the next tick. This keeps two short timers
-/// exact: the 20 ms tick of the validators' Raft group, and openraft's 1 µs append batching delay.
-const SOON: Duration = Duration::from_millis(25);
 
 /// Sleeps for about `pause`, rounded to the nearest tick. Always sleeps at least until the next
 /// tick.
 pub fn sleep(pause: Duration) -> Sleep {
     let (start, now) = start_and_now();
     tokio::time::sleep_until(start + nearest(now - start, pause))
-}
-
-/// Sleeps until the first tick at or after `deadline`. A deadline within 25 ms is kept exactly.
-pub fn sleep_until(deadline: Instant) -> Sleep {
-    let (start, now) = start_and_now();
-    tokio::time::sleep_until(start + not_before(now - start, deadline - start))
 }
 
 /// Returns an interval aligned with the shared tick. `period` must be a multiple of the tick
@@ -47,17 +38,6 @@ fn start_and_now() -> (Instant, Instant) {
 fn nearest(now: Duration, pause: Duration) -> Duration {
     let next = ticks(now).saturating_add(1);
     at(ticks(now.saturating_add(pause).saturating_add(TICK / 2)).max(next))
-}
-
-fn not_before(now: Duration, deadline: Duration) -> Duration {
-    if deadline.saturating_sub(now) <= SOON {
-        return deadline;
-    }
-    at(ticks(
-        deadline
-            .saturating_add(TICK)
-            .saturating_sub(Duration::from_nanos(1)),
-    ))
 }
 
 /// Returns the number of whole ticks in `time`.
@@ -84,40 +64,5 @@ mod tests {
         assert_eq!(nearest(ms(1_130), ms(500)), ms(1_750));
         assert_eq!(nearest(ms(1_249), ms(10)), ms(1_250), "never now");
         assert_eq!(nearest(ms(1_250), ms(10)), ms(1_500));
-    }
-
-    #[test]
-    fn near_deadlines_are_not_delayed() {
-        assert_eq!(not_before(ms(1_001), ms(1_021)), ms(1_021));
-        assert_eq!(not_before(ms(1_030), ms(1_020)), ms(1_020), "past already");
-        assert_eq!(not_before(ms(900), ms(1_000)), ms(1_000));
-        assert_eq!(not_before(ms(900), ms(1_001)), ms(1_250));
-    }
-
-    /// Models openraft's timer, which fires at phase + k * 203 ms regardless of when it last woke.
-    #[test]
-    fn slow_raft_ticks_coalesce_and_are_never_early() {
-        let period = ms(203);
-        for phase in [0, 17, 150, 202].map(ms) {
-            let mut now = Duration::ZERO;
-            let mut alone = 0;
-            for _ in 0..400 {
-                let mut deadline = phase;
-                while deadline <= now {
-                    deadline += period;
-                }
-                let wake = not_before(now, deadline);
-                assert!(
-                    wake >= deadline && wake < deadline + TICK,
-                    "{now:?} {deadline:?} {wake:?}"
-                );
-                alone += u32::from(wake != at(ticks(wake)));
-                now = wake;
-            }
-            assert!(
-                alone < 60,
-                "{alone} of 400 ticks alone with phase {phase:?}"
-            );
-        }
     }
 }

@@ -221,7 +221,7 @@ fn complete_postcard<T: DeserializeOwned + Serialize>(start: &[u8]) -> Result<Co
         match decoded {
             Ok(value) => {
                 bytes.truncate(end);
-                // Openraft reads a snapshot id, but always writes an empty one.
+                // A sample must be the canonical encoding of its value.
                 if postcard::to_stdvec(&value).expect("a decoded value can be encoded") != bytes {
                     return Err(Rejected::Invalid);
                 }
@@ -233,7 +233,7 @@ fn complete_postcard<T: DeserializeOwned + Serialize>(start: &[u8]) -> Result<Co
             Err(postcard::Error::SerdeDeCustom) if end <= given => {
                 return Err(Rejected::UnknownVariant);
             }
-            // Openraft writes the node of a vote as an `Option`, but rejects `None`.
+            // The member of a Raft vote is encoded as an `Option`, but `None` is rejected.
             Err(postcard::Error::SerdeDeCustom) if bytes[end - 1] == 0 => bytes[end - 1] = 1,
             Err(_) => return Err(Rejected::Invalid),
         }

@@ -10,6 +10,7 @@ use crate::tree::Tree;
 const PURE: [&str; 17] = [
     "p2p/backoff",
     "ledger",
+    "consensus/sim",
     "consensus",
     "node/types",
     "node/payments",
@@ -23,7 +24,6 @@ const PURE: [&str; 17] = [
     "node/api",
     "testnet/emulator",
     "testnet/sim",
-    "consensus/base2histogram",
     "tests/tidy",
 ];
 

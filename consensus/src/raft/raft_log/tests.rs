@@ -1,17 +1,15 @@
-use openraft::EntryPayload;
 use proptest::prelude::*;
 
 use super::*;
 use crate::raft::Opaque;
-use crate::raft::type_config::log_id;
 use crate::storage::{FlushMode, MemDisk};
 
 const GROUP: GroupId = GroupId::sector(7, 1, 0);
 
 fn entry(term: u64, index: u64, bytes: &[u8]) -> Entry {
-    let payload = EntryPayload::Normal(Opaque(bytes.to_vec().into()));
+    let payload = Payload::Normal(Opaque(bytes.to_vec().into()));
     Entry {
-        log_id: log_id(LogPosition { term, index }),
+        log_id: LogPosition { term, index },
         payload,
     }
 }
@@ -102,7 +100,7 @@ proptest! {
                 Step::Purge(upto) => {
                     if model.purged.is_some_and(|p| p.index >= upto) { continue; }
                     let known = model.entries.iter().find(|e| e.log_id.index == upto);
-                    let at = known.map_or(LogPosition { term, index: upto }, |e| position(&e.log_id));
+                    let at = known.map_or(LogPosition { term, index: upto }, |e| e.log_id);
                     log.purge(at).unwrap();
                     model.purged = Some(at);
                     model.entries.retain(|e| e.log_id.index > upto);
@@ -122,7 +120,7 @@ proptest! {
             }
             since_flush.push(model.clone());
             prop_assert_eq!(&Model::of(&log), &model);
-            let last = model.entries.last().map(|e| position(&e.log_id)).or(model.purged);
+            let last = model.entries.last().map(|e| e.log_id).or(model.purged);
             prop_assert_eq!(log.extent(), (model.purged, last));
         }
     }

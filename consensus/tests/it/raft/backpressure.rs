@@ -12,8 +12,8 @@ use mesh30k_consensus::app::{
 use mesh30k_consensus::group::{GroupId, StoreId};
 use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 
 use crate::raft::keys::electorate;

@@ -9,8 +9,8 @@ use mesh30k_consensus::raft::{
     Group, GroupError, GroupSet, GroupSetConfig, LogError, Retention, accept_any_peer,
 };
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk, ScanLimit, Table};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 
 use crate::raft::keys::electorate;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mesh30k_consensus::group::MemberId;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use crate::raft::recorder::Keeps;
 use crate::raft::sim::cluster::{Cluster, Faults};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use crate::raft::sim::net::now_ms;
 use crate::raft::step_down::{ELECTION_MS, group_of, wait_for_leader};

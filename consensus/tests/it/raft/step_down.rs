@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use mesh30k_consensus::group::MemberId;
 use mesh30k_consensus::raft::{STEP_DOWN_MAX, Timing};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use crate::raft::recorder::Keeps;
 use crate::raft::sim::cluster::{Cluster, Faults};
@@ -123,6 +123,25 @@ fn transfer_to_crashed_voter_costs_one_election() {
             gap_ms(&mut cluster, leader).await
         });
         assert!(gap <= ELECTION_MS, "seed {seed}: {gap} ms without a leader");
+    }
+}
+
+/// The old leader keeps running, and the only other voter needs its vote.
+#[test]
+fn group_commits_again_after_failed_transfer() {
+    for seed in SEEDS {
+        SimRuntime::with_seed(seed).block_on(async {
+            let (mut cluster, leader) = group_of(seed, 3).await;
+            let dead = leader % 3 + 1;
+            cluster.crash(dead).await;
+            let old = cluster.group(leader).unwrap();
+            old.transfer_leader(dead).await.unwrap();
+
+            let limit = Duration::from_millis(2 * ELECTION_MS);
+            let elected = SimRuntime::timeout(limit, wait_for_leader(&cluster, leader)).await;
+            let next = cluster.group(elected.unwrap()).unwrap();
+            next.propose(&b"after"[..]).await.unwrap();
+        });
     }
 }
 

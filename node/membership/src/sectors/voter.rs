@@ -346,9 +346,9 @@ impl Voter {
     /// Returns whether this node is still the Raft leader although a majority has elected a later
     /// coordinator.
     ///
-    /// openraft never aborts a leadership transfer, and sends no heartbeats during one. No response
-    /// then tells the old leader of the new term, so it keeps its role for as long as it does not
-    /// hear or accept the new leader.
+    /// openraft sends no heartbeats during a leadership transfer, and only its own election timer,
+    /// which is off, would abort one. No response then tells the old leader of the new term, so it
+    /// keeps its role for as long as it does not hear or accept the new leader.
     fn poll_stale_leadership(&mut self) -> bool {
         let now = self.sectors.transport().now();
         let own = self.leadership();

@@ -1,19 +1,13 @@
 //! Async runtime adapter for openraft.
-//!
-//! openraft runs each group's timer at a different phase, so a node that votes in three sectors
-//! would wake thirty times per second. This adapter aligns all but the shortest timers with the
-//! process's shared tick.
 
 use std::future::Future;
 use std::time::Duration;
 
-use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioInstant, TokioRuntime};
-use tokio::time::Instant;
+use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};
 
-use crate::shared_tick;
 use crate::supervise;
 
-/// The Tokio runtime, except that [`Self::sleep_until`] wakes on the shared tick.
+/// The Tokio runtime, except that its tasks are supervised.
 #[derive(Debug)]
 pub struct RaftRuntime(TokioRuntime);
 
@@ -44,9 +38,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        shared_tick::sleep_until(
-            Instant::now() + deadline.saturating_duration_since(TokioInstant::now()),
-        )
+        TokioRuntime::sleep_until(deadline)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(

@@ -3,10 +3,8 @@
 #[allow(dead_code, unused_imports, unreachable_pub, clippy::all)]
 #[path = "../../../../consensus/src/raft/frame.rs"]
 mod frame;
-pub mod type_config;
 
-pub use mesh30k_consensus::raft::{Opaque, Proof};
-use openraft::impls::TokioRuntime;
+pub use mesh30k_consensus::raft::{Proof, format};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -23,9 +21,9 @@ pub fn raft_frame(bytes: &[u8]) {
         return;
     };
     if kind == 0 {
-        settles::<frame::RequestBody<TokioRuntime>>(frame);
+        settles::<frame::RequestBody>(frame);
     } else {
-        settles::<frame::ResponseBody<TokioRuntime>>(frame);
+        settles::<frame::ResponseBody>(frame);
     }
 }
 
@@ -59,13 +57,15 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 mod samples {
-    use mesh30k_consensus::raft::Stage;
+    use mesh30k_consensus::app::LogPosition;
+    use mesh30k_consensus::raft::format::{
+        AppendRequest, Entry, Payload, Request, Response, SnapshotMeta, Vote, VoteRequest,
+        VoteResponse,
+    };
+    use mesh30k_consensus::raft::{Opaque, Proof, Stage};
     use mesh30k_ledger::keys::Signature;
-    use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 
-    use super::frame::{FrameError, Request, Response, Sender, encode};
-    use super::type_config::{Entry, LogId, SnapshotMeta, Vote, log_id};
-    use super::{Opaque, Proof, TokioRuntime};
+    use super::frame::{FrameError, Sender, encode};
     use crate::group::StoreId;
 
     pub(super) fn all() -> Vec<(&'static str, Vec<u8>)> {
@@ -74,12 +74,12 @@ mod samples {
             store_id: StoreId([7; 8]),
         };
         let vote = Vote::new_committed(3, 1);
-        let at: LogId = log_id(3, 9);
+        let at = LogPosition { term: 3, index: 9 };
         let entry = Entry {
-            log_id: log_id(3, 10),
-            payload: openraft::EntryPayload::Normal(Opaque(b"block"[..].into())),
+            log_id: LogPosition { term: 3, index: 10 },
+            payload: Payload::Normal(Opaque(b"block"[..].into())),
         };
-        let append = AppendEntriesRequest {
+        let append = AppendRequest {
             vote,
             prev_log_id: Some(at),
             entries: vec![entry],
@@ -89,21 +89,20 @@ mod samples {
             last_log_id: Some(at),
             ..SnapshotMeta::default()
         };
-        type R = Request<TokioRuntime>;
-        let requests: [(&str, R); 4] = [
-            ("vote", R::Vote(VoteRequest::new(vote, Some(at)))),
-            ("pre-vote", R::PreVote(VoteRequest::new(vote, None))),
-            ("append", R::Append(append)),
+        let requests: [(&str, Request); 4] = [
+            ("vote", Request::Vote(VoteRequest::new(vote, Some(at)))),
+            ("pre-vote", Request::PreVote(VoteRequest::new(vote, None))),
+            ("append", Request::Append(append)),
             (
                 "snapshot",
-                R::Snapshot {
+                Request::Snapshot {
                     vote,
                     meta,
                     bytes: Opaque(b"state"[..].into()),
                 },
             ),
         ];
-        let answers: [(&str, Response<TokioRuntime>); 2] = [
+        let answers: [(&str, Response); 2] = [
             (
                 "vote-answer",
                 Response::Vote(VoteResponse {
@@ -141,7 +140,7 @@ mod samples {
 
 pub(crate) fn messages() -> Vec<Message> {
     vec![
-        Message::postcard::<(u8, frame::Sender, frame::RequestBody<TokioRuntime>)>("raft-request"),
-        Message::postcard::<(u8, frame::Sender, frame::ResponseBody<TokioRuntime>)>("raft-answer"),
+        Message::postcard::<(u8, frame::Sender, frame::RequestBody)>("raft-request"),
+        Message::postcard::<(u8, frame::Sender, frame::ResponseBody)>("raft-answer"),
     ]
 }

@@ -7,7 +7,7 @@ use libp2p::Multiaddr;
 use libp2p::identity::Keypair;
 use mesh30k_chain::{Announced, Announcement, SyncRequest, TxMessage};
 use mesh30k_consensus::group::{GroupId, StoreId};
-use mesh30k_consensus::raft::RaftConfig;
+use mesh30k_consensus::raft::format::{AppendRequest, Vote};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -18,8 +18,6 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, Hash, Height, TimeMs, Uftns};
 use mesh30k_runtime::clock::wall_ms;
-use openraft::impls::TokioRuntime;
-use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::peer::{Kind, Peer};
@@ -78,8 +76,8 @@ pub(crate) async fn usurp(aim: &AttackTarget) -> Result<u64> {
     let mut obeyed = 0;
     while !aim.is_over() {
         for number in NODE_NUMBERS {
-            let claim = AppendEntriesRequest::<RaftConfig<TokioRuntime>> {
-                vote: openraft::Vote::new_committed(u64::MAX, number),
+            let claim = AppendRequest {
+                vote: Vote::new_committed(u64::MAX, number),
                 prev_log_id: None,
                 entries: Vec::new(),
                 leader_commit: None,

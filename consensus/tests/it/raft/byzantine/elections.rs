@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupKind, MemberId};
-use mesh30k_consensus::raft::{OffenceKind, Proof, Stage};
-use openraft::Vote;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+use mesh30k_consensus::raft::format::{
+    AppendRequest, AppendResponse, Request, Response, TransferRequest, Vote, VoteRequest,
+    VoteResponse,
 };
+use mesh30k_consensus::raft::{OffenceKind, Proof, Stage};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::entries::id;
-use super::mesh::{Mesh, Request, Response, sleep_ms};
+use super::mesh::{Mesh, rejecting_term, sleep_ms};
 use super::{SECTOR, in_every_group};
 use crate::raft::sim::net::now_ms;
 
@@ -33,7 +34,7 @@ async fn is_undisturbed(mesh: &Mesh, leader: MemberId, term: u64) {
 
 fn heartbeat(term: u64, leader: MemberId) -> Request {
     let vote = Vote::new_committed(term, leader);
-    Request::Append(AppendEntriesRequest {
+    Request::Append(AppendRequest {
         vote,
         prev_log_id: None,
         entries: vec![],
@@ -130,15 +131,18 @@ fn forced_elections_and_transfers_do_not_raise_term() {
             resignation,
             ..mesh.groups[&leader].election_proof().unwrap()
         };
-        let transfer =
-            TransferLeaderRequest::new(Vote::new_committed(term, attacker), leader, None);
+        let transfer = TransferRequest {
+            vote: Vote::new_committed(term, attacker),
+            to: leader,
+            last_log_id: None,
+        };
         mesh.is_refused(attacker, &forced, None, "valid signatures")
             .await;
         mesh.is_refused(attacker, &forced, Some(&forged), "valid signatures")
             .await;
         mesh.is_refused(
             attacker,
-            &Request::Transfer(transfer),
+            &Request::TransferLeader(transfer),
             Some(&forged),
             "valid signatures",
         )
@@ -163,12 +167,12 @@ fn higher_vote(request: &Request) -> Response {
         last_log_id: None,
     };
     match request {
-        Request::Vote(asked) => Response::Vote(rejection(asked.vote.leader_id.term)),
-        Request::PreVote(asked) => Response::PreVote(rejection(asked.vote.leader_id.term)),
-        Request::Append(append) => Response::Append(AppendEntriesResponse::HigherVote(above(
-            append.vote.leader_id.term,
-        ))),
-        Request::Snapshot(..) | Request::Transfer(_) => Response::Refused(String::new()),
+        Request::Vote(asked) => Response::Vote(rejection(asked.vote.term)),
+        Request::PreVote(asked) => Response::PreVote(rejection(asked.vote.term)),
+        Request::Append(append) => {
+            Response::Append(AppendResponse::HigherVote(above(append.vote.term)))
+        }
+        Request::Snapshot { .. } | Request::TransferLeader(_) => Response::Refused(String::new()),
     }
 }
 
@@ -241,13 +245,8 @@ fn outdated_proofs_do_not_keep_sector_without_leader() {
 #[test]
 fn false_conflicts_and_matches_do_not_stop_leader() {
     let lies: [fn(&Request) -> Response; 2] = [
-        |_| Response::Append(AppendEntriesResponse::Conflict),
-        |_| {
-            Response::Append(AppendEntriesResponse::PartialSuccess(Some(id(
-                u64::MAX,
-                u64::MAX,
-            ))))
-        },
+        |_| Response::Append(AppendResponse::Conflict),
+        |_| Response::Append(AppendResponse::PartialSuccess(Some(id(u64::MAX, u64::MAX)))),
     ];
     for lie in lies {
         in_every_group(async |mut mesh| {
@@ -294,7 +293,7 @@ fn candidate_that_begins_term_after_term_is_rate_limited() {
                 .await;
             let granted = answers
                 .into_iter()
-                .filter(|(_, (response, ..))| response.rejecting_term().is_none());
+                .filter(|(_, (response, ..))| rejecting_term(response).is_none());
             let grants = granted.filter_map(|(member, (.., grant))| Some((member, grant?)));
             let grants = grants
                 .chain([(
@@ -354,7 +353,7 @@ fn pre_votes_cannot_be_collected_for_later_use() {
                 .await;
             let granted = answers
                 .into_iter()
-                .filter(|(_, (response, ..))| response.rejecting_term().is_none());
+                .filter(|(_, (response, ..))| rejecting_term(response).is_none());
             next.grants
                 .extend(granted.filter_map(|(member, (.., grant))| Some((member, grant?))));
             if next.grants.len() > mesh.voters.len() / 2 {
@@ -400,7 +399,7 @@ fn group_recovers_if_only_suspended_member_can_win() {
         // The leader's log is now longer than that of the only other member, which refuses its
         // entries.
         let proposed = SimRuntime::timeout(
-            std::time::Duration::from_secs(60),
+            Duration::from_secs(60),
             mesh.groups[&leader].propose(&b"x"[..]),
         );
         proposed.await.unwrap().unwrap();
@@ -444,5 +443,30 @@ fn voter_is_replaced_without_offence_while_ledgers_lag() {
         assert!(mesh.groups[&leader].election_proof().is_some());
         mesh.ledgers.lock().insert(leader, [leader, 4, 5].into());
         assert_eq!(mesh.groups[&leader].election_proof(), None);
+    });
+}
+
+/// A newcomer that was promoted without the log would count towards the quorum, but could not help
+/// to commit.
+#[test]
+fn add_learner_waits_until_newcomer_has_the_log() {
+    SimRuntime::with_seed(1).block_on(async {
+        let mut mesh = Mesh::start(SECTOR, 3).await;
+        let (leader, at) = mesh.commit().await;
+        mesh.add(4, mesh.voters.clone()).await;
+        mesh.network
+            .liars
+            .lock()
+            .insert(4, |_| Response::Refused("starting".to_owned()));
+
+        let group = mesh.groups[&leader].clone();
+        let mut added = SimRuntime::spawn(async move { group.add_learner(4).await });
+        let early = SimRuntime::timeout(Duration::from_secs(30), &mut added).await;
+        assert!(early.is_err(), "returned although the newcomer has nothing");
+
+        mesh.network.liars.lock().clear();
+        added.await.unwrap().unwrap();
+        sleep_ms(1_500).await;
+        assert!(mesh.groups[&4].last_applied() > Some(at));
     });
 }

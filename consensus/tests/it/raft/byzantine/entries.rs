@@ -1,31 +1,30 @@
 //! Attacks on the log by a leader that has won a real election.
 
-use std::collections::BTreeSet;
-
 use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::group::{GroupKind, MemberId};
+use mesh30k_consensus::raft::format::{
+    AppendRequest, Entry, Membership, Payload, Request, Response, SnapshotMeta, StoredMembership,
+    Vote,
+};
 use mesh30k_consensus::raft::{OffenceKind, Opaque};
-use openraft::raft::AppendEntriesRequest;
-use openraft::type_config::alias::{CommittedLeaderIdOf, EntryOf, LogIdOf};
-use openraft::{EmptyNode, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 
 use super::in_every_group;
-use super::mesh::{C, FORBIDDEN, Mesh, Request, Response, sleep_ms};
+use super::mesh::{FORBIDDEN, Mesh, sleep_ms};
 use crate::raft::recorder::Recorded;
 
-pub fn id(term: u64, index: u64) -> LogIdOf<C> {
-    LogId::new(CommittedLeaderIdOf::<C>::new(term), index)
+pub fn id(term: u64, index: u64) -> LogPosition {
+    LogPosition { term, index }
 }
 
-fn entry(term: u64, index: u64, bytes: &'static [u8]) -> EntryOf<C> {
-    EntryOf::<C> {
+fn entry(term: u64, index: u64, bytes: &'static [u8]) -> Entry {
+    Entry {
         log_id: id(term, index),
-        payload: EntryPayload::Normal(Opaque(bytes.into())),
+        payload: Payload::Normal(Opaque(bytes.into())),
     }
 }
 
-fn membership(voters: impl IntoIterator<Item = MemberId>) -> Membership<MemberId, EmptyNode> {
-    Membership::new_with_defaults(vec![voters.into_iter().collect::<BTreeSet<_>>()], [])
+fn membership(voters: impl IntoIterator<Item = MemberId>) -> Membership {
+    Membership::of_voters(voters.into_iter().collect())
 }
 
 /// An elected leader and the last entry, which every member has committed.
@@ -52,9 +51,9 @@ impl Attacker {
         }
     }
 
-    fn append(&self, prev: LogIdOf<C>, entries: Vec<EntryOf<C>>, commit: LogIdOf<C>) -> Request {
+    fn append(&self, prev: LogPosition, entries: Vec<Entry>, commit: LogPosition) -> Request {
         let vote = Vote::new_committed(self.term, self.me);
-        Request::Append(AppendEntriesRequest {
+        Request::Append(AppendRequest {
             vote,
             prev_log_id: Some(prev),
             entries,
@@ -63,29 +62,33 @@ impl Attacker {
     }
 
     /// Returns an append that extends the log and claims to have committed everything.
-    fn extend(&self, entries: Vec<EntryOf<C>>) -> Request {
+    fn extend(&self, entries: Vec<Entry>) -> Request {
         self.append(id(self.term, self.index), entries, id(self.term, 1_000))
     }
 
     fn set_voters(&self, voters: impl IntoIterator<Item = MemberId>) -> Request {
-        let payload = EntryPayload::Membership(membership(voters));
-        self.extend(vec![EntryOf::<C> {
+        let payload = Payload::Membership(membership(voters));
+        self.extend(vec![Entry {
             log_id: id(self.term, self.index + 1),
             payload,
         }])
     }
 
-    fn snapshot(&self, last: LogIdOf<C>, voters: impl IntoIterator<Item = MemberId>) -> Request {
-        let last_membership = StoredMembership::new(Some(id(0, 0)), membership(voters));
+    fn snapshot(&self, last: LogPosition, voters: impl IntoIterator<Item = MemberId>) -> Request {
+        let last_membership = StoredMembership {
+            log_id: Some(id(0, 0)),
+            membership: membership(voters),
+        };
         let meta = SnapshotMeta {
             last_log_id: Some(last),
             last_membership,
+            reserved: 0,
         };
-        Request::Snapshot(
-            Vote::new_committed(self.term, self.me),
+        Request::Snapshot {
+            vote: Vote::new_committed(self.term, self.me),
             meta,
-            Opaque::default(),
-        )
+            bytes: Opaque::default(),
+        }
     }
 
     /// Keeps sending heartbeats, and checks that the others elect another leader and keep their
@@ -123,6 +126,24 @@ fn leader_cannot_become_only_voter() {
             mesh.has_offences(&[(me, OffenceKind::InvalidMembership)]);
         });
     }
+}
+
+/// openraft cannot represent such a membership, so it must be refused before it is converted.
+#[test]
+fn voter_that_is_not_a_member_is_refused_and_named() {
+    in_every_group(async |mut mesh| {
+        let attacker = Attacker::leading(&mut mesh).await;
+        let mut membership = membership(mesh.voters.clone());
+        membership.members.pop_first();
+        let request = attacker.extend(vec![Entry {
+            log_id: id(attacker.term, attacker.index + 1),
+            payload: Payload::Membership(membership),
+        }]);
+
+        mesh.is_refused(attacker.me, &request, None, "the ledger names")
+            .await;
+        mesh.has_offences(&[(attacker.me, OffenceKind::InvalidMembership)]);
+    });
 }
 
 #[test]
@@ -264,17 +285,20 @@ fn leader_can_pass_on_the_log_index_of_earlier_snapshots() {
             entries: Vec::new(),
         })
         .unwrap();
-        let last_membership =
-            StoredMembership::new(Some(id(0, 0)), membership(mesh.voters.clone()));
+        let last_membership = StoredMembership {
+            log_id: Some(id(0, 0)),
+            membership: membership(mesh.voters.clone()),
+        };
         let meta = SnapshotMeta {
             last_log_id: Some(id(position.term, position.index)),
             last_membership,
+            reserved: 0,
         };
-        let snapshot = Request::Snapshot(
-            Vote::new_committed(leader.term, leader.me),
+        let snapshot = Request::Snapshot {
+            vote: Vote::new_committed(leader.term, leader.me),
             meta,
-            Opaque(state.into()),
-        );
+            bytes: Opaque(state.into()),
+        };
         for (response, ..) in mesh.send(leader.me, &snapshot, None).await.values() {
             assert!(matches!(response, Response::Snapshot(_)), "{response:?}");
         }

@@ -9,60 +9,31 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use mesh30k_consensus::app::{AppSnapshot, Application, EntryPolicy, LogPosition, RestoreRefused};
 use mesh30k_consensus::group::{GroupId, GroupKind, MemberId, StoreId};
+use mesh30k_consensus::raft::format::{AppendResponse, Request, Response};
 use mesh30k_consensus::raft::{
-    Electorate, Group, GroupSet, GroupSetConfig, OffenceKind, Opaque, Proof, RaftConfig, Stage,
-    accept_any_peer,
+    Electorate, Group, GroupSet, GroupSetConfig, OffenceKind, Proof, Stage, accept_any_peer,
 };
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use mesh30k_ledger::keys::Signature;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use crate::raft::keys::{context, electorate, key};
 use crate::raft::recorder::{Keeps, Recorder};
 
-pub type C = RaftConfig<SimRuntime>;
-
 /// An entry that every member's policy rejects.
 pub const FORBIDDEN: &[u8] = b"from the future";
 
-/// An independent definition of the wire format.
-#[derive(Serialize, Deserialize)]
-pub enum Request {
-    Vote(VoteRequest<C>),
-    PreVote(VoteRequest<C>),
-    Append(AppendEntriesRequest<C>),
-    Snapshot(VoteOf<C>, SnapshotMetaOf<C>, Opaque),
-    Transfer(TransferLeaderRequest<C>),
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub enum Response {
-    Vote(VoteResponse<C>),
-    PreVote(VoteResponse<C>),
-    Append(AppendEntriesResponse<C>),
-    Snapshot(VoteOf<C>),
-    Transfer(Result<(), ()>),
-    Refused(String),
-}
-
-impl Response {
-    /// Returns the responder's term, if it rejects an election request or an append.
-    pub fn rejecting_term(&self) -> Option<u64> {
-        match self {
-            Self::Vote(answer) | Self::PreVote(answer) if !answer.vote_granted => {
-                Some(answer.vote.leader_id.term)
-            }
-            Self::Append(AppendEntriesResponse::HigherVote(vote)) => Some(vote.leader_id.term),
-            _ => None,
+/// Returns the responder's term, if it rejects an election request or an append.
+pub fn rejecting_term(response: &Response) -> Option<u64> {
+    match response {
+        Response::Vote(answer) | Response::PreVote(answer) if !answer.vote_granted => {
+            Some(answer.vote.term)
         }
+        Response::Append(AppendResponse::HigherVote(vote)) => Some(vote.term),
+        _ => None,
     }
 }
 
@@ -103,8 +74,7 @@ impl Transport for Port {
             let lie = network.liars.lock().get(&target).copied();
             if let Some(lie) = lie {
                 let response = lie(&request);
-                let hash = response
-                    .rejecting_term()
+                let hash = rejecting_term(&response)
                     .map(|term| Stage::PreVote.signing_hash(&context(), group, term, me));
                 let attestation = hash.map(|hash| key(target).sign(&hash.0));
                 let frame: Frame<Answer> =
@@ -288,7 +258,7 @@ impl Mesh {
     ) -> BTreeMap<MemberId, Answer> {
         let lane = match request {
             Request::Append(_) => RaftLane::Append,
-            Request::Snapshot(..) => RaftLane::Snapshot,
+            Request::Snapshot { .. } => RaftLane::Snapshot,
             _ => RaftLane::Vote,
         };
         let frame = postcard::to_stdvec(&(1_u8, from, StoreId([0; 8]), request, proof)).unwrap();

@@ -6,8 +6,8 @@ mod entries;
 mod mesh;
 
 use mesh30k_consensus::group::GroupId;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use self::mesh::Mesh;
 

@@ -15,8 +15,8 @@ use mesh30k_consensus::raft::{
 };
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 use runtime::{Stoppable, of, stop};
 

@@ -1,4 +1,4 @@
-//! Extends openraft's simulated runtime with processes that can be paused, as with SIGSTOP. A
+//! Extends the simulated runtime with processes that can be paused, as with SIGSTOP. A
 //! paused process runs no tasks or timers, while virtual time continues for the others.
 
 use std::cell::{Cell, RefCell};
@@ -9,9 +9,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use mesh30k_consensus::group::MemberId;
+use mesh30k_raft_sim::{SimInstant, SimRuntime, elapsed};
 use openraft::OptionalSend;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::{SimInstant, SimRuntime};
 
 thread_local! {
     /// Id of the currently running process, or 0 for the test itself. Spawned tasks inherit it.
@@ -20,13 +20,9 @@ thread_local! {
     static STOPPED: RefCell<BTreeMap<MemberId, Duration>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-fn now() -> Duration {
-    SimInstant::try_now().map_or(Duration::ZERO, SimInstant::elapsed_since_start)
-}
-
 /// Pauses a process for `time`.
 pub fn stop(member: MemberId, time: Duration) {
-    STOPPED.with_borrow_mut(|stopped| stopped.insert(member, now() + time));
+    STOPPED.with_borrow_mut(|stopped| stopped.insert(member, elapsed() + time));
 }
 
 /// Returns the remaining pause time of a process.
@@ -34,7 +30,7 @@ fn rest(member: MemberId) -> Duration {
     STOPPED.with_borrow(|stopped| {
         stopped
             .get(&member)
-            .map_or(Duration::ZERO, |until| until.saturating_sub(now()))
+            .map_or(Duration::ZERO, |until| until.saturating_sub(elapsed()))
     })
 }
 

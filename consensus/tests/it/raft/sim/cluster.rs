@@ -8,8 +8,8 @@ use mesh30k_consensus::raft::{
     Durability, Group, GroupSet, GroupSetConfig, Retention, accept_any_peer,
 };
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

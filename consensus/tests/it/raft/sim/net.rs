@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use mesh30k_consensus::group::{GroupId, MemberId};
 use mesh30k_consensus::raft::{GroupSet, RaftConfig};
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
+use mesh30k_raft_sim::{SimRuntime, elapsed};
 use openraft::async_runtime::OneshotSender;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
-use openraft_rt_sim::{SimInstant, SimRuntime};
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -22,8 +22,7 @@ type C = RaftConfig<SimRuntime>;
 
 /// Returns the virtual time, in ms.
 pub fn now_ms() -> u64 {
-    let at = SimInstant::try_now().map_or(Duration::ZERO, SimInstant::elapsed_since_start);
-    u64::try_from(at.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Network conditions: loss, duplication and delay.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::group::MemberId;
 use mesh30k_consensus::raft::{Group, ProposeError};
+use mesh30k_raft_sim::{SimRuntime, schedule_hash};
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 use rand::Rng;
 
@@ -39,7 +39,7 @@ pub struct Outcome {
     pub lost_batches: u64,
     pub elections: u64,
     pub calls: u64,
-    pub trace: String,
+    pub trace: u64,
 }
 
 impl Outcome {
@@ -59,15 +59,11 @@ struct Clients {
 }
 
 pub fn run(seed: u64, plan: &Plan) -> Outcome {
-    let mut runtime = SimRuntime::with_seed(seed);
-    runtime.record_trace(true);
-    let mut outcome = runtime.block_on(live(seed, plan));
-    let mut hash = blake3::Hasher::new();
-    for line in runtime.take_trace() {
-        hash.update(line.as_bytes());
-    }
-    outcome.trace = hash.finalize().to_hex().to_string();
-    outcome
+    SimRuntime::with_seed(seed).block_on(async {
+        let mut outcome = live(seed, plan).await;
+        outcome.trace = schedule_hash();
+        outcome
+    })
 }
 
 async fn live(seed: u64, plan: &Plan) -> Outcome {

@@ -7,8 +7,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use mesh30k_consensus::finality::{Evidence, HaltCause, Refusal};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::sim::malice::Attack;
 use super::sim::observer::OBSERVER;

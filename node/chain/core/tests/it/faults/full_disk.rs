@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mesh30k_ledger::types::{Height, NodeId};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::sim::scene::{Scene, each_seed};
 

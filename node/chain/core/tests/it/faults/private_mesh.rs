@@ -19,8 +19,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, TimeMs, Uftns};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, needed_for_certificate};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::epochs::kept_running;
 use super::export::{comes_back, newcomer};

@@ -15,8 +15,8 @@ use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, Round, TimeMs};
 use mesh30k_ledger::validator_set_change::needed_for_certificate;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::export::comes_back;
 use super::sim::malice::Attack;

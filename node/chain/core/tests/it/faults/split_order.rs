@@ -3,8 +3,8 @@
 
 use std::ops::RangeInclusive;
 
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::recovery::{level, the_genesis_is_enough};
 use super::sim::attacker::{Abuse, Takeover};

@@ -4,8 +4,8 @@
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::sim::genesis::{START_MS, account_of, key};
 use super::sim::scene::{Scene, each_seed};

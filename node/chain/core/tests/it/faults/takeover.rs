@@ -11,8 +11,8 @@ use std::time::Duration;
 use mesh30k_chain_core::MAX_ORDER_AHEAD_MS;
 use mesh30k_consensus::raft::Timing;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::sim::attacker::{Abuse, Remote, Takeover};
 use super::sim::genesis::START_MS;

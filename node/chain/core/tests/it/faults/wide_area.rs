@@ -8,8 +8,8 @@ use std::time::Duration;
 use mesh30k_consensus::raft::{STEP_DOWN_MAX, Timing};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::sim::disk::SLOWEST_FSYNC;
 use super::sim::genesis::genesis;

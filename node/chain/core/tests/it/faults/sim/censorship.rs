@@ -6,8 +6,8 @@ use mesh30k_chain_core::Validator;
 use mesh30k_consensus::finality::complaint::{Complaint, SignedComplaint, Suspension};
 use mesh30k_consensus::raft::{OffenceKind, STEP_DOWN_MAX};
 use mesh30k_ledger::types::NodeId;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::genesis::validator_key;
 use super::malice::Attack;

@@ -7,8 +7,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::restore::restore;
 use mesh30k_ledger::state::StateRead;
 use mesh30k_ledger::types::{Height, NodeId};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 
 use super::client::Logs;

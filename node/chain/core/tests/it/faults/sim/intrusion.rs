@@ -7,8 +7,8 @@ use mesh30k_ledger::block::Block;
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::attacker::{Abuse, Attacker, Credentials, Remote, Takeover, Wire};
 use super::genesis::{START_MS, validator_key};

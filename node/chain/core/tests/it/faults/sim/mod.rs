@@ -34,8 +34,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::raft::Timing;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 use rand::Rng;
 

@@ -14,8 +14,8 @@ use mesh30k_ledger::features::validators::ends_epoch;
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 
 use super::genesis::START_MS;

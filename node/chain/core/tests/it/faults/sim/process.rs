@@ -28,8 +28,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateRead;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, TimeMs, TxId};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 
 use super::clock::Clock;

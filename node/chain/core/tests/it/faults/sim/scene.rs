@@ -9,8 +9,8 @@ use mesh30k_consensus::finality::Evidence;
 use mesh30k_ledger::operation::{Operation, ProveEquivocation};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 
 use super::client::{Client, Closing, Logs};

@@ -11,8 +11,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, Epoch, NodeId, ProposalId, TimeMs, Uftns};
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 
 use super::genesis::{START_MS, account_of, key, validator_key};
 use super::process::Process;

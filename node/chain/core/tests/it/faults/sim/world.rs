@@ -12,8 +12,8 @@ use mesh30k_consensus::raft::{Durability, GroupSet, GroupSetConfig, Retention, a
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk, ScanLimit, Table};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

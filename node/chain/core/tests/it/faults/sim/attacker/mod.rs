@@ -12,16 +12,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
+use mesh30k_consensus::app::LogPosition;
+use mesh30k_consensus::raft::format::{Entry, Membership, Payload};
 use mesh30k_consensus::raft::{Opaque, Proof, RaftConfig, Stage};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
-use openraft::Membership;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 
-use wire::{Ballot, Entry, LogId, Payload, log_id};
+use wire::{Ballot, log_id};
 pub use wire::{Credentials, Wire};
 
 /// Interval between heartbeats, and between attempts to become the leader.
@@ -144,7 +145,7 @@ pub struct Attacker<RT> {
 #[derive(Default)]
 struct Known {
     term: u64,
-    log: Option<LogId>,
+    log: Option<LogPosition>,
     /// The proof of the last election, if the attacker won it.
     held: Option<Proof>,
 }
@@ -169,7 +170,7 @@ struct Tenure {
 
 struct Follower {
     node: NodeId,
-    matched: Option<LogId>,
+    matched: Option<LogPosition>,
     unsent: Vec<Entry>,
 }
 
@@ -276,12 +277,9 @@ impl<RT: AsyncRuntime> Attacker<RT> {
         is_forced: bool,
         known: &mut Known,
     ) -> Option<Proof> {
-        let log = known.log.map(|id| {
-            log_id(
-                id.leader_id.term,
-                id.index + if is_forced { 1_000 } else { 0 },
-            )
-        });
+        let log = known
+            .log
+            .map(|id| log_id(id.term, id.index + if is_forced { 1_000 } else { 0 }));
         let asked = self
             .peers
             .iter()
@@ -364,11 +362,8 @@ impl<RT: AsyncRuntime> Attacker<RT> {
         let payload = match abuse {
             Abuse::Stall | Abuse::Churn | Abuse::Vanish | Abuse::Divide => None,
             Abuse::SoleVoter => {
-                let alone = vec![BTreeSet::from([self.wire.credentials.node.0])];
-                Some(Payload::Membership(Membership::new_with_defaults(
-                    alone,
-                    [],
-                )))
+                let alone = BTreeSet::from([self.wire.credentials.node.0]);
+                Some(Payload::Membership(Membership::of_voters(alone)))
             }
             Abuse::FutureBlock => self
                 .header(tenure, |now| now.plus_ms(YEARS_MS))

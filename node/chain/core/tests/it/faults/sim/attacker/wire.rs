@@ -1,32 +1,26 @@
-//! The attacker's own implementation of the Raft wire format in `consensus/src/raft/frame.rs`.
+//! The attacker's Raft client. It builds its own frames.
 
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::group::{GroupId, StoreId};
+use mesh30k_consensus::raft::format::{
+    AppendRequest, AppendResponse, Entry, Membership, SnapshotMeta, StoredMembership, Vote,
+    VoteRequest, VoteResponse,
+};
 use mesh30k_consensus::raft::{Opaque, Proof, RaftConfig, Stage};
 use mesh30k_consensus::transport::{RaftLane, Transport};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::{SecretKey, Signature};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, Height, NodeId};
-use openraft::impls::{EmptyNode, TokioRuntime};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
-use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
-use openraft::vote::RaftLeaderId;
-use openraft::{EntryPayload, Membership, StoredMembership, Vote};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The encoding of a message does not depend on the runtime.
-type Types = RaftConfig<TokioRuntime>;
-type Term = <openraft::impls::leader_id_std::LeaderId<u64, u64> as RaftLeaderId>::Committed;
-pub(super) type LogId = openraft::LogId<Term>;
-pub(super) type Payload = EntryPayload<Opaque, u64, EmptyNode>;
-pub(super) type Entry = openraft::Entry<Term, Payload>;
 /// A response, the proof of the responder's term, and the signature of a granted vote.
 type Answer<T> = (T, Option<Proof>, Option<Signature>);
 
@@ -42,8 +36,8 @@ const FALSE_INDEX: u64 = 1_000_000_000;
 /// lease.
 const TIMEOUT: Duration = Duration::from_millis(250);
 
-pub(super) fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new(Term { term }, index)
+pub(super) fn log_id(term: u64, index: u64) -> LogPosition {
+    LogPosition { term, index }
 }
 
 /// The stolen identity of a validator.
@@ -60,7 +54,7 @@ pub(super) struct Ballot {
     pub(super) voter: NodeId,
     pub(super) grant: Option<Signature>,
     pub(super) term: u64,
-    pub(super) log: Option<LogId>,
+    pub(super) log: Option<LogPosition>,
 }
 
 pub struct Wire<RT> {
@@ -113,7 +107,7 @@ impl<RT: AsyncRuntime> Wire<RT> {
         &self,
         to: NodeId,
         term: u64,
-        log: Option<LogId>,
+        log: Option<LogPosition>,
     ) -> Option<Ballot> {
         let request = VoteRequest::new(Vote::new(term, self.credentials.node.0), log);
         self.ask(to, PRE_VOTE, request, None).await
@@ -124,7 +118,7 @@ impl<RT: AsyncRuntime> Wire<RT> {
         &self,
         to: NodeId,
         term: u64,
-        log: Option<LogId>,
+        log: Option<LogPosition>,
         is_forced: bool,
         proof: &Proof,
     ) -> Option<Ballot> {
@@ -146,15 +140,15 @@ impl<RT: AsyncRuntime> Wire<RT> {
         &self,
         to: NodeId,
         tag: u32,
-        request: VoteRequest<Types>,
+        request: VoteRequest,
         proof: Option<&Proof>,
     ) -> Option<Ballot> {
-        let (answer, _, grant): Answer<VoteResponse<Types>> =
+        let (answer, _, grant): Answer<VoteResponse> =
             self.call(to, RaftLane::Vote, tag, (request, proof)).await?;
         Some(Ballot {
             voter: to,
             grant,
-            term: answer.vote.leader_id.term,
+            term: answer.vote.term,
             log: answer.last_log_id,
         })
     }
@@ -165,10 +159,10 @@ impl<RT: AsyncRuntime> Wire<RT> {
         &self,
         to: NodeId,
         proof: &Proof,
-        prev: Option<LogId>,
+        prev: Option<LogPosition>,
         entries: &[Entry],
     ) -> bool {
-        let request = AppendEntriesRequest::<Types> {
+        let request = AppendRequest {
             vote: Vote::new_committed(proof.term, self.credentials.node.0),
             prev_log_id: prev,
             entries: entries.to_vec(),
@@ -179,9 +173,9 @@ impl<RT: AsyncRuntime> Wire<RT> {
         } else {
             RaftLane::Append
         };
-        let answer: Option<Answer<AppendEntriesResponse<Types>>> =
+        let answer: Option<Answer<AppendResponse>> =
             self.call(to, lane, APPEND, (request, Some(proof))).await;
-        answer.is_some_and(|(answer, ..)| answer.is_success())
+        answer.is_some_and(|(answer, ..)| answer == AppendResponse::Success)
     }
 
     /// Sends the first of `peers` a snapshot of the genesis at [`FALSE_INDEX`]. Returns whether the
@@ -189,12 +183,16 @@ impl<RT: AsyncRuntime> Wire<RT> {
     pub(super) async fn false_snapshot(&self, peers: &[NodeId], proof: &Proof) -> bool {
         let me = self.credentials.node.0;
         let voters: BTreeSet<u64> = peers.iter().map(|peer| peer.0).chain([me]).collect();
-        let membership = Membership::new_with_defaults(vec![voters], []);
-        let meta = SnapshotMetaOf::<Types> {
+        let membership = Membership::of_voters(voters);
+        let meta = SnapshotMeta {
             last_log_id: Some(log_id(proof.term - 1, FALSE_INDEX)),
-            last_membership: StoredMembership::new(Some(log_id(0, 0)), membership),
+            last_membership: StoredMembership {
+                log_id: Some(log_id(0, 0)),
+                membership,
+            },
+            reserved: 0,
         };
-        let vote: VoteOf<Types> = Vote::new_committed(proof.term, me);
+        let vote = Vote::new_committed(proof.term, me);
         let reference = Opaque(encode(&(Height(0), Hash::ZERO)).into());
         let answer: Option<()> = self
             .call(
