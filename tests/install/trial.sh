@@ -48,6 +48,7 @@ check() {
     "$1" &>"$1.log" &
     wait $! || { result=FAILED && failures=$((failures + 1)); }
     printf '  %-6s  %6d ms  %s\n' $result $(($(date +%s%3N) - began_ms)) "${1//_/ }"
+    [ ! -e figures ] || { sed 's/^/          /' figures && rm figures; }
     [ $result = ok ] || tail -n 15 "$1.log" | cut -c 1-300 | sed 's/^/          | /'
 }
 
@@ -135,7 +136,8 @@ starts_the_service() {
         eventually grep 'Stopped' join.log
         as $manager "$systemctl enable --now mesh30k"
     else
-        as_owner 'mesh30k node service install'
+        as_owner 'mesh30k node service install' 2>&1 | tee install.log
+        if grep 'log out' install.log; then die 'lingering is on, but the command asks for it'; fi
     fi
     unit_name >unit
 }
@@ -148,7 +150,8 @@ passes_doctor() { eventually as_owner 'mesh30k doctor'; }
 
 confines_jobs() {
     says 'bubblewrap and seccomp' as_owner 'mesh30k doctor'
-    job -- sh -ec 'test ! -e /home/ana/diary; test ! -e /var/lib/mesh30k; test ! -r /etc/shadow; test $$ = 2'
+    job -- sh -ec 'test ! -e /home/ana/diary; test ! -e /var/lib/mesh30k; test ! -r /etc/shadow
+        test -e /proc/$$; ! grep systemd /proc/[0-9]*/comm'
 }
 
 hides_home_directories() { as root "cd /proc/$(property MainPID)/root && test -d home -a ! -e home/ana/diary"; }
@@ -187,6 +190,90 @@ enforces_limits_with_a_cgroup() {
     says "^$((96 << 20)) 2048 max" echo "$limits"
     # The kernel, and not polling, has ended the job of limits_memory.
     says 'oom_memcg=[^,]*/part-' as root 'journalctl --dmesg'
+}
+
+# at_least PERCENT WHO MEASURED: records a share of a core, and fails if it is too low.
+at_least() {
+    echo "$2 got $3% of a core" | tee -a figures
+    [ "${3%.*}" -ge "$1" ]
+}
+
+# Prints the share of a core that a process gets in the next 10 s.
+share_of() {
+    as root "ticks() { awk '{ print \$14 + \$15 }' /proc/$1/stat; }; before=\$(ticks); sleep 10; echo \$(((\$(ticks) - before) / 10))"
+}
+
+# A native busy loop leaves its core voluntarily only if it is stopped.
+pauses_of() { as root "grep ^voluntary_ctxt_switches /proc/$1/status"; }
+
+# yields_to LOGIN SECONDS PROCESS JOB-ARGUMENTS...: runs a busy job, and then a busy login on the same core.
+yields_to() {
+    local pid core login pauses
+    founder 1 run --host fresh --detach --name long "${@:4}"
+    # A WebAssembly module is compiled by a process of the same name.
+    eventually as root "pid=\$(pgrep --newest --exact $3) && sleep 5 && test -e /proc/\$pid && echo \$pid"
+    pid=$(<last.log)
+    # Only a native job has fixed cores.
+    core=$(as root "core=\$(ps -o psr= $pid | xargs); taskset -pc \$core $pid >/dev/null; echo \$core")
+
+    trap 'founder 1 task cancel --name long' EXIT
+    login=$(as "$1" "TIMEFORMAT=%P; { time taskset -c $core timeout $2 sh -c 'while :; do :; done'; } 2>&1; true")
+    at_least 90 "Beside $3, the login of $1" "$login"
+    # The node's offer recovers after 10 s.
+    sleep 15
+    pauses=$(pauses_of "$pid")
+    # On an emulated processor, the node itself needs much of a core.
+    at_least "$(is_emulated && echo 1 || echo 90)" "Afterwards, $3" "$(share_of "$pid")"
+    [ "$3" != perl ] || [ "$(pauses_of "$pid")" = "$pauses" ]
+}
+
+native_job_yields_to_a_login() { yields_to ana 60 perl -- perl -e '1 while 1'; }
+
+webassembly_yields_to_a_login() {
+    # (module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))
+    base64 -d >loop.wasm <<<AGFzbQEAAAABBAFgAAADAgEABQMBAAEHEwIGbWVtb3J5AgAGX3N0YXJ0AAAKCQEHAANADAALCw==
+    yields_to ana 60 mesh30k-sandbox loop.wasm
+}
+
+# The end of a pause must not end a freeze.
+paused_job_obeys_a_freeze() {
+    local pid core
+    job --detach --name long -- perl -e '1 while 1'
+    trap 'founder 1 task cancel --name long' EXIT
+    eventually as root 'pgrep --exact perl'
+    pid=$(<last.log)
+    core=$(as root "ps -o psr= $pid | xargs")
+    as ana "taskset -c $core timeout $patience_s sh -c 'while :; do :; done' &>/dev/null & echo \$!" >login.pid
+    eventually says '^T' as root "ps -o state= $pid"
+
+    founder 1 freeze --reason trial
+    eventually says frozen as_owner 'mesh30k status'
+    as ana "kill $(<login.pid)"
+    says '^0 $' share_of "$pid"
+    founder 1 thaw --reason trial
+    eventually says '^R' as root "ps -o state= $pid"
+}
+
+# This node is in the cgroup of ana's login, which is not delegated to it.
+background_node_yields_to_a_login() {
+    as ana 'mesh30k join --background'
+    runs_a_remote_job
+    yields_to root 60 perl -- perl -e '1 while 1'
+}
+
+# The Debian package raises the limit. Otherwise, `node service install` prints the command for that.
+has_time_to_stop_at_shutdown() {
+    [ "$way" != user ] || as root "$(grep daemon-reload install.log)"
+    says '^5min ' as root 'systemctl show --value --property TimeoutStopUSec user@$(id -u ana)'
+}
+
+# Like AppArmor on Ubuntu 24.04, this keeps the user's service manager from building the sandbox.
+refuses_to_start_without_its_sandbox() {
+    as root 'sysctl kernel.unprivileged_userns_clone=0'
+    as ana '! systemctl --user restart mesh30k'
+    eventually says 'restricts user namespaces' as root 'journalctl --lines 50'
+    as root 'sysctl kernel.unprivileged_userns_clone=1'
+    runs_a_remote_job
 }
 
 never_crashed() { [ "$(property NRestarts)" = 0 ]; }
@@ -273,11 +360,20 @@ check limits_memory
 # An emulated processor needs more than half a minute for this.
 is_emulated || check limits_processes
 [ "$machine" != vm ] || check enforces_limits_with_a_cgroup
+# Only a virtual machine has CPU cgroups and cores of its own.
+if [ "$machine" = vm ]; then
+    check native_job_yields_to_a_login
+    check webassembly_yields_to_a_login
+    check paused_job_obeys_a_freeze
+fi
+[ "$way" = packaged-user ] || check has_time_to_stop_at_shutdown
 check never_crashed
 check restarts_after_a_crash
 require is_back_after_a_reboot
 check upgrades_without_stopping
 check restarts_as_the_new_version
 if $is_packaged; then check refuses_a_second_service; fi
+[ "$machine:$way" != vm:packaged-user ] || check refuses_to_start_without_its_sandbox
 check uninstalls
+[ "$machine:$way" != vm:user ] || check background_node_yields_to_a_login
 finish
