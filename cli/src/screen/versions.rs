@@ -51,6 +51,11 @@ fn describe(own: &str, row: &VersionRow, members: &[MemberRow]) -> String {
     text
 }
 
+/// Returns whether two versions share tasks, agents, models and files.
+pub(crate) fn is_same_minor(one: &str, other: &str) -> bool {
+    minor_release(one) == minor_release(other)
+}
+
 /// Returns the major and the minor number of a version.
 fn minor_release(version: &str) -> Option<(u16, u16)> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());

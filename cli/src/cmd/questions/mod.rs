@@ -27,6 +27,8 @@ use serde_json::{Value, json};
 
 use super::task::request::payer::note_unattested;
 use crate::cmd::task::request::prefer_parser;
+use crate::output::note;
+use crate::screen::versions;
 use crate::session::Session;
 
 /// Maximum number of concurrent questions. The node limits a token's concurrent requests, and each
@@ -129,11 +131,33 @@ impl Pool {
         }
         let mut servers = client.call(routes::MODEL_SERVERS)?;
         servers.retain(|row| row.model.may_chat());
-        Ok(Self {
+        let pool = Self {
             status: client.status()?,
             client,
             servers,
-        })
+        };
+        pool.note_other_releases()?;
+        Ok(pool)
+    }
+
+    /// Names the nodes of another minor release, because their models are missing from the list.
+    fn note_other_releases(&self) -> Result<()> {
+        let own = &self.status.version;
+        let mut rows = self.status.peer_versions.clone();
+        rows.retain(|row| !versions::is_same_minor(&row.version, own));
+        if rows.is_empty() {
+            return Ok(());
+        }
+
+        let members = if self.status.kind.is_membership_closed() {
+            self.client.call(routes::MEMBERS)?.members
+        } else {
+            Vec::new()
+        };
+        if let Some(sentence) = versions::sentence(own, &rows, &members) {
+            note(format_args!("Some models may be missing; {sentence}"));
+        }
+        Ok(())
     }
 
     /// Returns the models that may get a prompt although the user has not named them.
