@@ -16,7 +16,7 @@ prepare_all() {
         .tools/stage.sh "tools: $name" ".tools/$name.sh" >/dev/null
     done
     make --no-print-directory build-tests
-    [ -n "${MESH30K_NEXT:-}" ] || .tools/stage.sh 'next version' tests/upgrade/build-next-version.sh >/dev/null
+    .tools/stage.sh 'previous release' .tools/previous-release.sh >/dev/null
     [ -n "${MESH30K_ARM_BINARY:-}" ] || .tools/stage.sh 'ARM64 build' make --no-print-directory build-arm
     # Flush the build output now, so that it does not delay the first nodes' writes.
     sync

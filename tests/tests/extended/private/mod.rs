@@ -16,7 +16,6 @@ mod nat;
 mod power_cut;
 mod pruning;
 mod recovery;
-mod rolling_upgrade;
 mod serving;
 mod split_model;
 mod strangers;

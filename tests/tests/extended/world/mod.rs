@@ -3,6 +3,7 @@
 mod hour;
 mod idle;
 mod observer;
+mod rolling_upgrade;
 mod timing;
 
 use std::fs;
