@@ -1,7 +1,9 @@
 //! This version reads what each release has stored, and leaves the data of later versions alone.
 //!
-//! `tests/fixtures/generate-homes.sh` records the fixtures, and is the source of the expected
-//! values.
+//! `tests/fixtures/generate-homes.sh` records the private meshes, and is the source of the expected
+//! values. [`network`] checks the public networks.
+
+mod network;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,17 +14,17 @@ use mesh30k_membership::private::InvitationToken;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::member::{MESH, Member};
 
-/// Returns the archive of each release.
-fn fixtures() -> Vec<PathBuf> {
+/// Returns the archive with this name of each release.
+fn fixtures(name: &str) -> Vec<PathBuf> {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("fixtures")
         .read_dir()
         .unwrap();
-    let archives = releases.map(|release| release.unwrap().path().join("homes.tar.gz"));
+    let archives = releases.map(|release| release.unwrap().path().join(name));
     let archives: Vec<PathBuf> = archives.filter(|archive| archive.exists()).collect();
     assert!(
         !archives.is_empty(),
-        "there is no fixture; record one with tests/fixtures/generate-homes.sh"
+        "there is no {name}; see tests/fixtures/README.md"
     );
     archives
 }
@@ -52,8 +54,8 @@ fn start(member: &mut Member, flags: &str) {
 }
 
 /// Returns a value that the generator has saved, such as the id of a task.
-fn saved(ana: &Member, name: &str) -> String {
-    fs::read_to_string(ana.shell.home().join(format!("{name}.txt")))
+fn saved(founder: &Member, name: &str) -> String {
+    fs::read_to_string(founder.shell.home().join(format!("{name}.txt")))
         .unwrap()
         .trim()
         .to_owned()
@@ -73,6 +75,7 @@ fn check_founder(ana: &Member) {
     );
     assert_eq!(ana.shell.run_ok("plan result copy").trim(), "copy.txt");
     ana.prints("plan logs copy", "file.write ended");
+    ana.prints("plan show copy", "file.write");
     ana.prints("chat transcript notes", "user: remembered tally: II");
     // The token is valid, and the agent has its state.
     let guest = Shell::new(ana.shell.home()).with("MESH30K_API_TOKEN", &saved(ana, "token"));
@@ -85,8 +88,13 @@ fn check_founder(ana: &Member) {
     );
     // The ledger accepts a transaction.
     ana.invite("");
-    // A repair must not hide that a file was unreadable.
-    let said = ana.node.as_ref().unwrap().said();
+    check_nothing_was_repaired(ana, &ana.dir());
+}
+
+/// A repair must not hide that a file was unreadable.
+fn check_nothing_was_repaired(member: &Member, dir: &Path) {
+    assert!(!dir.join("losses.txt").exists());
+    let said = member.node.as_ref().unwrap().said();
     assert!(
         !said.contains("damaged") && !said.contains("Warning:"),
         "{said}"
@@ -95,7 +103,7 @@ fn check_founder(ana: &Member) {
 
 #[test]
 fn members_of_each_release_keep_their_data_and_finish_a_queued_task() {
-    for archive in fixtures() {
+    for archive in fixtures("homes.tar.gz") {
         let mut ana = unpack(&archive, "ana");
         let mut ben = unpack(&archive, "ben");
         start(&mut ana, "");
@@ -118,12 +126,14 @@ fn members_of_each_release_keep_their_data_and_finish_a_queued_task() {
             "finished"
         );
         check_founder(&ana);
+        check_nothing_was_repaired(&ben, &ben.dir());
+        ana.add("cat").prints("mesh member list", "ben");
     }
 }
 
 #[test]
 fn backup_and_other_files_of_each_release_are_readable() {
-    for archive in fixtures() {
+    for archive in fixtures("homes.tar.gz") {
         let mut ana = unpack(&archive, "ana");
         let invitation: InvitationToken = saved(&ana, "invitation").parse().unwrap();
         assert_eq!(invitation.context.chain.as_str(), MESH);
@@ -145,6 +155,20 @@ fn backup_and_other_files_of_each_release_are_readable() {
         );
         start(&mut ana, "");
         check_founder(&ana);
+    }
+}
+
+/// An update stops the node with the new binary, before any start has migrated the directory.
+#[test]
+fn stop_accepts_the_directory_of_each_release() {
+    for (name, founder, mesh) in [
+        ("homes.tar.gz", "ana", MESH),
+        ("network.tar.gz", "fay", "harbour-testnet"),
+    ] {
+        for archive in fixtures(name) {
+            let command = format!("node stop --dir data/mesh30k/{mesh}");
+            unpack(&archive, founder).shell.run_ok(&command);
+        }
     }
 }
 
