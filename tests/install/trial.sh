@@ -198,17 +198,24 @@ at_least() {
     [ "${3%.*}" -ge "$1" ]
 }
 
-# Prints the share of a core that a process gets in the next 10 s.
-share_of() {
-    as root "ticks() { awk '{ print \$14 + \$15 }' /proc/$1/stat; }; before=\$(ticks); sleep 10; echo \$(((\$(ticks) - before) / 10))"
+# watch PID: prints the share of a core that a process gets in 10 s, and how often it sleeps or is stopped meanwhile.
+# It waits first, because its own start is the owner's load, for which a job may pause.
+watch() {
+    as root "perl - $1 <<'END'"'
+sub counts {
+    open my $stat, "/proc/$ARGV[0]/stat" or die;
+    open my $status, "/proc/$ARGV[0]/status" or die;
+    my @fields = split / /, <$stat>;
+    return $fields[13] + $fields[14], join("", <$status>) =~ /^voluntary_ctxt_switches:\s*(\d+)/m;
 }
-
-# A native busy loop leaves its core voluntarily only if it is stopped.
-pauses_of() { as root "grep ^voluntary_ctxt_switches /proc/$1/status"; }
+sleep 5; my @before = counts; sleep 10; my @after = counts;
+printf "%d %d\n", ($after[0] - $before[0]) / 10, $after[1] - $before[1];
+END'
+}
 
 # yields_to LOGIN SECONDS PROCESS JOB-ARGUMENTS...: runs a busy job, and then a busy login on the same core.
 yields_to() {
-    local pid core login pauses
+    local pid core login share pauses
     founder 1 run --host fresh --detach --name long "${@:4}"
     # A WebAssembly module is compiled by a process of the same name.
     eventually as root "pid=\$(pgrep --newest --exact $3) && sleep 5 && test -e /proc/\$pid && echo \$pid"
@@ -220,18 +227,24 @@ yields_to() {
     login=$(as "$1" "TIMEFORMAT=%P; { time taskset -c $core timeout $2 sh -c 'while :; do :; done'; } 2>&1; true")
     at_least 90 "Beside $3, the login of $1" "$login"
     # The node's offer recovers after 10 s.
-    sleep 15
-    pauses=$(pauses_of "$pid")
+    sleep 10
+    read -r share pauses < <(watch "$pid")
     # On an emulated processor, the node itself needs much of a core.
-    at_least "$(is_emulated && echo 1 || echo 90)" "Afterwards, $3" "$(share_of "$pid")"
-    [ "$3" != perl ] || [ "$(pauses_of "$pid")" = "$pauses" ]
+    at_least "$(is_emulated && echo 1 || echo 90)" "Afterwards, $3" "$share"
+    echo "It was stopped or slept $pauses times"
+    # A WebAssembly worker also sleeps when it reports its progress.
+    [ "$3" != perl ] || [ "$pauses" = 0 ]
 }
 
 native_job_yields_to_a_login() { yields_to ana 60 perl -- perl -e '1 while 1'; }
 
 webassembly_yields_to_a_login() {
-    # (module (memory (export "memory") 1) (func (export "_start") (loop (br 0))))
-    base64 -d >loop.wasm <<<AGFzbQEAAAABBAFgAAADAgEABQMBAAEHEwIGbWVtb3J5AgAGX3N0YXJ0AAAKCQEHAANADAALCw==
+    # An endless loop. It drops 30 constants in each round, which burn enough fuel to satisfy the watchdog under emulation.
+    base64 -d >loop.wasm <<END
+AGFzbQEAAAABBAFgAAADAgEABQMBAAEHEwIGbWVtb3J5AgAGX3N0YXJ0AAAKYwFhAANAQQAaQQAa
+QQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAa
+QQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaQQAaDAALCw==
+END
     yields_to ana 60 mesh30k-sandbox loop.wasm
 }
 
@@ -249,7 +262,7 @@ paused_job_obeys_a_freeze() {
     founder 1 freeze --reason trial
     eventually says frozen as_owner 'mesh30k status'
     as ana "kill $(<login.pid)"
-    says '^0 $' share_of "$pid"
+    says '^0 ' watch "$pid"
     founder 1 thaw --reason trial
     eventually says '^R' as root "ps -o state= $pid"
 }

@@ -48,7 +48,7 @@ struct Reading {
 impl Throttle {
     /// Returns whether the job must be paused now.
     pub const fn is_pausing(&self) -> bool {
-        !matches!(self.state, State::Running { .. })
+        matches!(self.state, State::Probing | State::Paused { .. })
     }
 
     /// Returns whether the current window has ended. `now` is on any monotonic clock.
@@ -126,6 +126,9 @@ enum State {
     Running {
         at_least_until: Duration,
     },
+    /// The job runs, but pauses if it shares a core in this window. A single shared window may be a
+    /// short command, for which a pause would come too late.
+    Watched,
     /// The first window of a pause, which shows whether the owner needs it.
     Probing,
     Paused {
@@ -147,9 +150,11 @@ impl State {
             Self::Running { at_least_until }
                 if now >= at_least_until && window.job_shares_a_full_core() =>
             {
-                Self::Probing
+                Self::Watched
             }
             Self::Running { .. } => self,
+            Self::Watched if window.job_shares_a_full_core() => Self::Probing,
+            Self::Watched => Self::default(),
             Self::Probing if window.owner_fills_a_core() => Self::Paused {
                 until: now + PAUSE_MAX,
             },
@@ -157,7 +162,7 @@ impl State {
                 at_least_until: now + COOLDOWN,
             },
             Self::Paused { until } if now < until && window.owner_fills_a_core() => self,
-            Self::Paused { .. } => Self::default(),
+            Self::Paused { .. } => Self::Watched,
         }
     }
 }
@@ -220,6 +225,23 @@ mod tests {
     #[test]
     fn job_is_never_paused_where_priorities_work() {
         assert_eq!(simulate(&mut Throttle::default(), 0, 100, 2), (98, 2));
+    }
+
+    #[test]
+    fn short_commands_do_not_pause_the_job() {
+        let mut throttle = Throttle::default();
+        for (index, owner) in (0..).zip([50, 0, 0, 50, 0, 50, 0]) {
+            let window = Window {
+                job_percent: 100 - owner,
+                cores: vec![CoreShares {
+                    normal_percent: owner,
+                    niced_percent: 100 - owner,
+                    idle_percent: 0,
+                }],
+            };
+            throttle.state = throttle.state.next(WINDOW * index, &window);
+            assert!(!throttle.is_pausing());
+        }
     }
 
     #[test]
