@@ -65,6 +65,7 @@ impl<T> Future for JoinHandle<T> {
 }
 
 impl SimRuntime {
+    /// Returns a runtime whose random numbers derive from `seed`.
     pub const fn with_seed(seed: u64) -> Self {
         Self { seed }
     }

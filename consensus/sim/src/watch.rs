@@ -13,8 +13,10 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 /// The watch channel of the simulated runtime.
 pub struct SimWatch;
 
+/// The sending half of a [`SimWatch`] channel.
 pub struct Sender<T>(Arc<Channel<T>>);
 
+/// The receiving half of a [`SimWatch`] channel.
 pub struct Receiver<T> {
     channel: Arc<Channel<T>>,
     seen_version: u64,

@@ -84,6 +84,7 @@ pub struct Entry {
     pub payload: Payload,
 }
 
+/// The content of an [`Entry`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
     /// The first entry of a leader's term.
@@ -102,6 +103,7 @@ pub struct SnapshotMeta {
     pub reserved: u8,
 }
 
+/// A request from one member to another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     Vote(VoteRequest),
@@ -128,6 +130,7 @@ impl Request {
     }
 }
 
+/// The response to the [`Request`] of the same name, or the reason why it was refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
     Vote(VoteResponse),
@@ -175,6 +178,7 @@ impl VoteRequest {
     }
 }
 
+/// The response to a [`VoteRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteResponse {
     /// The responder's vote.
@@ -192,6 +196,7 @@ pub struct AppendRequest {
     pub leader_commit: Option<LogPosition>,
 }
 
+/// The response to an [`AppendRequest`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendResponse {
     /// The follower has all entries of the request.

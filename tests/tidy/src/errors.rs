@@ -63,8 +63,11 @@ pub(crate) fn strings(tree: &Tree) -> Vec<String> {
     violations
 }
 
-/// The files that read the errors of other programs, which give no code.
-const FOREIGN_ERRORS: [&str; 1] = ["node/models/src/upstream/mod.rs"];
+/// The files that read the errors of other programs or libraries, which give no code.
+const FOREIGN_ERRORS: [&str; 2] = [
+    "consensus/src/storage/recovery.rs",
+    "node/models/src/upstream/mod.rs",
+];
 
 /// Finds product code that searches a message for a literal or a constant. It recognises a message
 /// by its name.
