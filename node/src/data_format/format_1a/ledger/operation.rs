@@ -22,6 +22,7 @@ macro_rules! renumbered {
         #[borsh(use_discriminant = true)]
         #[serde(rename_all = "snake_case")]
         #[repr(u8)]
+        #[allow(dead_code, reason = "the content of some removed variants is only skipped")]
         pub(super) enum $old {
             $($kept(today::$kept) = $kept_tag,)+
             $($changed($type) = $changed_tag,)+

@@ -14,6 +14,9 @@ use super::keys;
 
 pub(super) const DATABASE_DIR: &str = "db";
 
+/// Receives the key and the value of a row.
+type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>;
+
 /// The place where a ledger is stored.
 pub(in super::super) enum Source {
     Database(DB),
@@ -59,12 +62,7 @@ impl Source {
 
     /// Calls `each` with the rows whose keys start with `prefix`, in key order. The exception is a
     /// copy's last block, which comes first, and once more if the copy has the history.
-    pub(super) fn visit(
-        &self,
-        table: Table,
-        prefix: &[u8],
-        each: &mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
+    pub(super) fn visit(&self, table: Table, prefix: &[u8], each: Visitor<'_>) -> io::Result<()> {
         match self {
             Self::Database(db) => visit_database(db, table, prefix, each),
             Self::Copy(path) => visit_copy(path, table, prefix, each),
@@ -89,12 +87,7 @@ impl Source {
     }
 }
 
-fn visit_database(
-    db: &DB,
-    table: Table,
-    prefix: &[u8],
-    each: &mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>,
-) -> io::Result<()> {
+fn visit_database(db: &DB, table: Table, prefix: &[u8], each: Visitor<'_>) -> io::Result<()> {
     let family = db
         .cf_handle(table.name())
         .ok_or_else(|| damage(db.path(), "a table is missing"))?;
@@ -108,12 +101,7 @@ fn visit_database(
         .map_err(|error| database_failure(db.path(), error))
 }
 
-fn visit_copy(
-    path: &Path,
-    table: Table,
-    prefix: &[u8],
-    each: &mut dyn FnMut(&[u8], &[u8]) -> io::Result<()>,
-) -> io::Result<()> {
+fn visit_copy(path: &Path, table: Table, prefix: &[u8], each: Visitor<'_>) -> io::Result<()> {
     let file = BufReader::new(File::open(path)?);
     let mut reader = SealedReader::open(file, || Err(SealedError::Damaged))
         .map_err(|error| damage(path, error))?;
