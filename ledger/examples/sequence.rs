@@ -1,6 +1,6 @@
 //! Runs the randomised ledger test of `ledger/tests/it/sequence` for any number of steps.
 //!
-//! `cargo run --release -p mesh30k-ledger --example sequence [STEPS [SEED [FULL_CHECK_EVERY]]] [--journal FILE]`.
+//! `cargo run --profile benchmark -p mesh30k-ledger --example sequence [STEPS [SEED [FULL_CHECK_EVERY]]] [--journal FILE]`.
 //! The default is a million steps. `--journal` writes an hledger journal. The journal is buffered
 //! in memory, so use it only with few steps.
 #![allow(

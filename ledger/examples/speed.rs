@@ -3,7 +3,7 @@
 //! It measures CPU time, because wall-clock time on a shared machine would include other processes.
 //! Signature verification is skipped, as it is in a node that has cached the results.
 //!
-//! `cargo run --release -p mesh30k-ledger --example speed [ACCOUNTS [BLOCKS]]`
+//! `cargo run --profile benchmark -p mesh30k-ledger --example speed [ACCOUNTS [BLOCKS]]`
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

@@ -1,7 +1,7 @@
 //! Runs a simulation and prints its report as JSON.
 //!
 //! Usage:
-//! `cargo run --release -p mesh30k-sim --example arrival -- [seed] [agents] [waves] [scenario] [strategy...]`
+//! `cargo run --profile benchmark -p mesh30k-sim --example arrival -- [seed] [agents] [waves] [scenario] [strategy...]`
 
 use std::process::ExitCode;
 

@@ -1,7 +1,7 @@
 //! Compares the planned lead time with the shortest sufficient one. It finds the latter by
 //! bisection, replaying the same events and recorded delays.
 //!
-//! Usage: `cargo run --release -p mesh30k-sim --example lead -- [agents] [events]`
+//! Usage: `cargo run --profile benchmark -p mesh30k-sim --example lead -- [agents] [events]`
 
 use mesh30k_sim::StrategyKind;
 use mesh30k_sim::{Scenario, SimConfig, SimError};

@@ -2,7 +2,7 @@
 //!
 //! Conservation is checked after each step, and an auditor predicts every balance from the
 //! submitted transactions. For the full-length run, use
-//! `cargo run --release -p mesh30k-ledger --example sequence`.
+//! `cargo run --profile benchmark -p mesh30k-ledger --example sequence`.
 
 mod driver;
 mod hledger;

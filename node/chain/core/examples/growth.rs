@@ -4,7 +4,7 @@
 //! cost of a block, a restart and a snapshot sync as the ledger grows.
 //!
 //! Usage:
-//! `cargo run --release -p mesh30k-chain-core --features rocksdb --example growth [ACCOUNTS [TRANSFERS [DIRECTORY [MINUTES]]]]`.
+//! `cargo run --profile benchmark -p mesh30k-chain-core --features rocksdb --example growth [ACCOUNTS [TRANSFERS [DIRECTORY [MINUTES]]]]`.
 //! The defaults are one million accounts and ten million transfers, with one transfer per
 //! transaction and 1,000 transactions per block. DIRECTORY is emptied or created first. If MINUTES
 //! is given, the benchmark stops after that time and prints its results so far.
