@@ -89,8 +89,24 @@ mod tests {
         )
     }
 
-    fn repository() -> tempfile::TempDir {
-        let root = tempfile::tempdir().unwrap();
+    /// A macro's dependencies share their features with those of build scripts, so the crate
+    /// `tempfile` would make the tests compile RocksDB's bindings and their dependents again.
+    struct TempDir(PathBuf);
+
+    impl TempDir {
+        fn path(&self) -> &Path {
+            &self.0
+        }
+    }
+
+    impl Drop for TempDir {
+        fn drop(&mut self) {
+            drop(fs::remove_dir_all(&self.0));
+        }
+    }
+
+    fn repository() -> TempDir {
+        let root = TempDir(shell(Path::new("."), "mktemp -d").into());
         shell(root.path(), "git init -q && mkdir -p cli/version");
         let attributes = format!("/{ARCHIVED_COMMIT} export-subst");
         fs::write(root.path().join(".gitattributes"), attributes).unwrap();
