@@ -46,6 +46,16 @@ pub fn options() -> Options {
     options
 }
 
+/// Adapts `options` for a read-only open.
+///
+/// A manifest of format 1a lists its logs. Unless it is told to check that list, RocksDB tries to
+/// delete it, and crashes when the database is read-only.
+pub fn read_only(options: &Options) -> Options {
+    let mut options = options.clone();
+    options.set_track_and_verify_wals_in_manifest(true);
+    options
+}
+
 /// Checks that a database has its column `families`, its first `synced` batches and no gap, without
 /// changing a file. Returns its default column family for reading, or `None` if there is no
 /// database yet.
@@ -69,7 +79,8 @@ pub fn verify(
         });
     }
 
-    let db = DB::open_for_read_only(options, path, false).map_err(|e| error_from("open", &e))?;
+    let db = DB::open_for_read_only(&read_only(options), path, false);
+    let db = db.map_err(|e| error_from("open", &e))?;
     let batches = Tally::read(&db)?.check(synced)?;
     // A crash may have interrupted the creation of an empty database.
     if batches > 0 && !families.is_empty() {
@@ -193,5 +204,30 @@ pub(super) fn error_from(action: &'static str, error: &rocksdb::Error) -> StoreE
         ErrorKind::Corruption => StoreError::Corrupt { reason },
         ErrorKind::IOError if is_file_missing => StoreError::Corrupt { reason },
         _ => StoreError::Io { action, reason },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verifies_a_database_whose_manifest_lists_its_logs() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut tracking = options();
+        tracking.create_missing_column_families(true);
+        tracking.set_track_and_verify_wals_in_manifest(true);
+
+        // The flush closes and lists a log, which the other family's row keeps alive.
+        let db = DB::open_cf(&tracking, dir.path(), ["other"]).unwrap();
+        db.put_cf(&db.cf_handle("other").unwrap(), b"a", b"1")
+            .unwrap();
+        db.put(b"b", b"2").unwrap();
+        db.flush().unwrap();
+        db.flush_wal(true).unwrap();
+        drop(db);
+
+        let db = verify(dir.path(), &options(), &[], 0).unwrap().unwrap();
+        assert_eq!(db.get(b"b").unwrap().unwrap(), b"2");
     }
 }

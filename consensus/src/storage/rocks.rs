@@ -161,6 +161,7 @@ impl RocksStore {
 
         let synced = Mark(scratch.join(MARK_FILE)).read()?;
         recovery::recover(scratch, &options, &Table::ALL.map(Table::name), synced)?;
+        let options = recovery::read_only(&options);
         let db = DB::open_cf_descriptors_read_only(&options, scratch, tables, false);
         let db = Arc::new(db.map_err(|e| error_from("open", &e))?);
 

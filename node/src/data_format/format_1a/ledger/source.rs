@@ -49,7 +49,8 @@ impl Source {
         }
 
         let tables = Table::ALL.map(Table::name);
-        let opened = DB::open_cf_for_read_only(&options, &path, tables, false);
+        let opened =
+            DB::open_cf_for_read_only(&recovery::read_only(&options), &path, tables, false);
         let db = opened.map_err(|error| database_failure(&path, error))?;
         Ok(Some(Self::Database(db)))
     }
