@@ -33,7 +33,8 @@ const SESSION: Session = Session(u64::MAX);
 /// Node 2 must not have bought anything from node 1. It stays down afterwards.
 pub(super) fn modified_node_gets_only_its_credit(mesh: &mut TestMesh) {
     let owner = Requester::at(mesh, HOST);
-    let _agent = owner.attach("victim", "--price 0.03 -- cat");
+    // A paid call does not queue for a busy agent, so each call needs its own slot.
+    let _agent = owner.attach("victim", &format!("--price 0.03 --slots {CALLS} -- cat"));
     Requester::at(mesh, DEBTOR).wait_for_agents("victim", 1);
     let agent: AttachedRow = owner.api().get("/v1/agents/victim").unwrap();
     let identity = NodeIdentity::load(&keys_of(&mesh.node(DEBTOR).data_dir)).unwrap();
