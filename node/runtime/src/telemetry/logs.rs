@@ -14,7 +14,7 @@ use crate::output::{self, Lines};
 use crate::supervise;
 
 /// Default levels for dependencies that are too verbose at `info`.
-const QUIET: [(&str, &str); 14] = [
+const QUIET: [(&str, &str); 15] = [
     ("openraft", "warn"),
     // The next three targets warn many times per second while a follower is down. The node logs the
     // outage once instead.
@@ -24,6 +24,9 @@ const QUIET: [(&str, &str); 14] = [
     // This target warns of late and failed votes, which are part of every election, even at a
     // network's first start.
     ("openraft::core::raft_core", "error"),
+    // This target logs an error for each call that meets an ordinary shutdown. The caller gets that
+    // error too, and `raft_core` logs the cause of any other stop.
+    ("openraft::raft", "off"),
     ("libp2p", "warn"),
     ("libp2p_swarm", "warn"),
     ("libp2p_gossipsub", "error"),
@@ -148,8 +151,8 @@ fn filter(level: &str) -> String {
     } else {
         level.to_owned()
     };
-    if matches!(level, "debug" | "info" | "warn") {
-        for (name, least) in QUIET {
+    for (name, least) in QUIET {
+        if matches!(level, "debug" | "info" | "warn") || (level == "error" && least == "off") {
             filter.push_str(&format!(",{name}={least}"));
         }
     }
@@ -167,7 +170,7 @@ mod tests {
         }
         assert!(filter("info").contains("openraft=warn"));
         assert!(
-            !filter("error").contains("openraft"),
+            !filter("error").contains("warn"),
             "error must not be raised to warn"
         );
         assert!(!filter("trace").contains("openraft"));
@@ -205,6 +208,25 @@ mod tests {
         assert!(tracing::enabled!(target: "openraft::core::raft_core", tracing::Level::ERROR));
         assert!(tracing::enabled!(target: "openraft::storage", tracing::Level::WARN));
         assert!(tracing::enabled!(target: "openraft::replication", tracing::Level::ERROR));
+    }
+
+    #[test]
+    fn ordinary_shutdown_of_raft_logs_no_error() {
+        for level in ["error", "warn", "info", "debug"] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let writer = std::sync::Arc::new(file.reopen().unwrap());
+            let logger = subscriber(&filter(level), false, false, writer).unwrap();
+            tracing::dispatcher::with_default(&logger, || {
+                tracing::error!(target: "openraft::raft::raft_inner", "raft stopped");
+                tracing::error!(target: "openraft::core::raft_core", "a write failed");
+            });
+
+            let log = std::fs::read_to_string(file.path()).unwrap();
+            assert!(
+                log.contains("a write failed") && !log.contains("raft stopped"),
+                "{level}: {log}"
+            );
+        }
     }
 
     #[test]
