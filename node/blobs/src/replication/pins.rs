@@ -109,10 +109,11 @@ impl Pins {
     pub(crate) fn open(dir: &Path, store: &Store) -> Result<Self, BlobError> {
         let path = dir.join(PINS_FILE);
         let lease = |pin: Pin| {
-            (
-                pin.blob.hash,
-                (pin.clone(), store.peek_all(store.me, &pin.blob)),
-            )
+            // Finding the files of a directory verifies its listing, so mark that first.
+            mark_pinned(store.peek(store.me, &pin.blob).as_slice());
+            let leases = store.peek_all(store.me, &pin.blob);
+            mark_pinned(&leases);
+            (pin.blob.hash, (pin, leases))
         };
         let table = private_file::load::<Vec<Pin>>(&path)?
             .into_iter()
@@ -164,6 +165,7 @@ impl Pins {
             )));
         }
 
+        mark_pinned(&leases);
         table.insert(pin.blob.hash, (pin, leases));
         drop(table);
         self.changed.notify_one();
@@ -184,17 +186,25 @@ impl Pins {
         hash: &Hash,
         change: impl FnOnce(&mut Pin, &mut Vec<BlobLease>),
     ) -> bool {
-        self.table
-            .lock()
-            .get_mut(hash)
-            .map(|(pin, leases)| change(pin, leases))
-            .is_some()
+        let mut table = self.table.lock();
+        let Some((pin, leases)) = table.get_mut(hash) else {
+            return false;
+        };
+        change(pin, leases);
+        mark_pinned(leases);
+        true
     }
 
     /// Writes the table to disk. Blocks.
     pub(super) fn save(&self) -> Result<(), BlobError> {
         let _save_guard = self.saving.lock();
         Ok(private_file::save(&self.path, &self.all())?)
+    }
+}
+
+fn mark_pinned(leases: &[BlobLease]) {
+    for lease in leases {
+        lease.mark_pinned();
     }
 }
 

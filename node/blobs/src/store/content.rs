@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mesh30k_ledger::types::NodeId;
+use mesh30k_platform::files::set_aside;
 use mesh30k_types::blob::BlobRef;
 
 use super::Store;
@@ -202,7 +203,11 @@ impl Store {
                 *verified = None;
                 self.shared_trees.lock().clear();
                 // If this fails, the next download replaces the file.
-                let _ = fs::remove_file(path);
+                let _ = if lease.stored.was_pinned.load(Ordering::Acquire) {
+                    set_aside(path).map(drop)
+                } else {
+                    fs::remove_file(path)
+                };
             }
             Err(error) => tracing::warn!(path = %path.display(), %error, "cannot verify a blob"),
         }

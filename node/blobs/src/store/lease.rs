@@ -38,6 +38,8 @@ pub(super) struct Stored {
     pub(super) blob: BlobRef,
     pub(super) path: PathBuf,
     pub(super) is_complete: AtomicBool,
+    /// Whether the content has been pinned since the start. It may then be the owner's only copy.
+    pub(super) was_pinned: AtomicBool,
     /// Number of times that the content was found damaged.
     pub(super) damages: AtomicU32,
     /// The stamp at the last verification by this process. The lock is held to hash, replace or
@@ -57,6 +59,7 @@ impl Stored {
             blob,
             path,
             is_complete: is_complete.into(),
+            was_pinned: AtomicBool::default(),
             damages: AtomicU32::default(),
             verified: Mutex::default(),
             synced: Mutex::default(),
@@ -130,6 +133,11 @@ impl BlobLease {
 
     pub(crate) fn owner(&self) -> NodeId {
         self.stored.owner
+    }
+
+    /// Makes the store set the content aside, instead of deleting it, if it is found damaged.
+    pub(crate) fn mark_pinned(&self) {
+        self.stored.was_pinned.store(true, Ordering::Release);
     }
 
     pub(crate) fn is_complete(&self) -> bool {

@@ -4,6 +4,7 @@
 //! blobs/OWNER/HASH-SIZE       the content
 //! blobs/OWNER/HASH-SIZE.part  the content during its download
 //! blobs/OWNER/HASH-SIZE.obao  the outboard, which is rebuilt if it is damaged
+//! blobs/OWNER/*.damaged       damaged content of a pin, which only its owner deletes
 //! blobs/tmp/                  emptied at startup
 //! ```
 //!
@@ -32,6 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_platform::files::DAMAGED_SUFFIX;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::DiskReading;
 use mesh30k_runtime::telemetry::BlobMetrics;
@@ -577,6 +579,9 @@ fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
 
 /// Parses a file name of the form `HASH-SIZE`, with any extension.
 fn blob_of_path(path: &Path) -> Option<BlobRef> {
+    if path.to_string_lossy().ends_with(DAMAGED_SUFFIX) {
+        return None;
+    }
     let (hash, size) = path.file_stem()?.to_str()?.split_once('-')?;
     Some(BlobRef {
         hash: hash.parse().ok()?,

@@ -38,6 +38,29 @@ async fn restart_keeps_blobs_with_their_owners_and_drops_damaged_ones() {
 }
 
 #[tokio::test]
+async fn damaged_content_is_kept_only_if_it_is_pinned() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    let leases = [1, 2, 3].map(|seed| node.blobs.put(node.id, &content(seed, 100)).unwrap());
+    let [pinned, pinned_before_restart, cached] = &leases;
+    node.pin(pinned.blob(), PinSettings::default());
+    node.pin(pinned_before_restart.blob(), PinSettings::default());
+    flip_bit(pinned.path(), 0);
+    flip_bit(cached.path(), 0);
+    assert!(!node.blobs.verify(pinned) && !node.blobs.verify(cached));
+
+    flip_bit(pinned_before_restart.path(), 0);
+    let node = mesh.start(1).await;
+    let blob = pinned_before_restart.blob();
+    assert!(node.blobs.get(node.id, &blob).is_none());
+
+    // The repair loop may have found the damage first, and be about to move the file.
+    let kept = leases.map(|lease| lease.path().with_extension("damaged"));
+    eventually(|| kept[1].exists()).await;
+    assert!(kept[0].exists() && !kept[2].exists());
+}
+
+#[tokio::test]
 async fn verify_reports_damage_to_every_lease_that_may_have_read_it() {
     let mut mesh = Mesh::new();
     let node = mesh.start(1).await;

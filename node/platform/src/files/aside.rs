@@ -12,12 +12,14 @@ use super::if_present;
 
 /// Suffix of everything that was set aside. Backups and spare copies skip these names.
 pub const DAMAGED_SUFFIX: &str = ".damaged";
+/// Larger files are never compared, because both would have to fit in memory.
+const COMPARED_BYTES_MAX: u64 = 16 << 20;
 
 /// Durably renames a file or directory to `NAME.damaged`, or if that is taken, to `NAME.2.damaged`
 /// and so on. Returns the new path. The caller must be the only writer of the directory.
 ///
-/// A file takes the place of an earlier one with the same content, so that a restart loop does not
-/// fill the disk with copies.
+/// A small file takes the place of an earlier one with the same content, so that a restart loop does
+/// not fill the disk with copies.
 ///
 /// # Errors
 /// [`io::ErrorKind::NotFound`] if `path` does not exist, or it cannot be renamed.
@@ -43,14 +45,15 @@ fn name_of(path: &Path, number: u64) -> PathBuf {
     name.into()
 }
 
-/// Returns whether both paths are regular, readable files with the same bytes.
+/// Returns whether both paths are small, regular, readable files with the same bytes.
 fn is_same_content(first: &Path, second: &Path) -> bool {
     let [first, second] = [first, second].map(content_of);
     first.is_some() && first == second
 }
 
 fn content_of(path: &Path) -> Option<Vec<u8>> {
-    if !path.symlink_metadata().ok()?.is_file() {
+    let metadata = path.symlink_metadata().ok()?;
+    if !metadata.is_file() || metadata.len() > COMPARED_BYTES_MAX {
         return None;
     }
     fs::read(path).ok()
@@ -78,6 +81,17 @@ mod tests {
 
         let missing = set_aside(&path).unwrap_err();
         assert_eq!(missing.kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn large_files_are_not_compared() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("model");
+        for name in ["model.damaged", "model.2.damaged"] {
+            let file = File::create(&path).unwrap();
+            file.set_len(COMPARED_BYTES_MAX + 1).unwrap();
+            assert_eq!(set_aside(&path).unwrap(), dir.path().join(name));
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use std::{fs, io};
 use mesh30k_ledger::types::{SectorId, TimeMs};
 use mesh30k_membership::sectors::{SharedVoterState, group_of};
 use mesh30k_membership_core::conflict::LogCopy;
+use mesh30k_platform::files::{if_present, set_aside};
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_runtime::{clock, private_file, shared_tick};
 
@@ -74,16 +75,24 @@ pub(super) async fn run(handle: &ConflictHandle, dir: &Path) {
     }
 }
 
+/// Returns an empty copy if the file is missing, or is damaged and now set aside. Blocks.
+fn read_copy(file: &Path) -> io::Result<LogCopy> {
+    let Some(bytes) = if_present(fs::read(file))? else {
+        return Ok(LogCopy::default());
+    };
+    if let Some(copy) = LogCopy::from_bytes(&bytes) {
+        return Ok(copy);
+    }
+
+    let kept = set_aside(file)?;
+    tracing::warn!(file = %kept.display(), "the conflict log's copy is damaged; copying the log again");
+    Ok(LogCopy::default())
+}
+
 impl Handover {
     async fn open(file: PathBuf) -> io::Result<Self> {
         let path = file.clone();
-        let copy = match spawn_blocking("conflict-copy", move || fs::read(path)).await? {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => LogCopy::default(),
-            bytes => LogCopy::from_bytes(&bytes?).unwrap_or_else(|| {
-                tracing::warn!(file = %file.display(), "the conflict log's copy is damaged; copying the log again");
-                LogCopy::default()
-            }),
-        };
+        let copy = spawn_blocking("conflict-copy", move || read_copy(&path)).await??;
         Ok(Self {
             file,
             copy,
@@ -154,5 +163,20 @@ impl Handover {
         self.copy.on_inherited(generation, unconfirmed);
         self.sent = Some((generation, now));
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_copy_is_set_aside() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("0");
+        fs::write(&file, "garbage").unwrap();
+
+        read_copy(&file).unwrap();
+        assert_eq!(fs::read(dir.path().join("0.damaged")).unwrap(), b"garbage");
     }
 }

@@ -172,7 +172,7 @@ impl Tasks {
         let open = tasks
             .iter()
             .filter(|(_, task)| task.0.task.record().ended().is_none());
-        SecretFile::sweep(dir, open.map(|(id, _)| *id))?;
+        SecretFile::sweep(dir, open.map(|(id, _)| *id), damaged.keys().copied())?;
         start_backlog(Arc::clone(&context), commands, idle, protection);
         Ok(Self {
             context,

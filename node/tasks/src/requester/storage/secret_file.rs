@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::files::{DAMAGED_SUFFIX, if_present, set_aside};
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_tasks_core::spec::secrets::Secrets;
 use mesh30k_types::failure::Failure;
@@ -55,11 +56,18 @@ impl SecretFile {
         }
     }
 
-    /// Removes what a crash has left behind: everything but the files of the `open` tasks.
+    /// Removes what a crash has left behind: everything but the files of the `open` tasks. The
+    /// files of `damaged` tasks are set aside, because those tasks may not have ended.
     pub(crate) fn sweep(
         tasks_dir: &Path,
         open: impl Iterator<Item = Hash>,
+        damaged: impl Iterator<Item = Hash>,
     ) -> Result<(), FileError> {
+        for task in damaged {
+            let Self(path) = Self::new(tasks_dir, task);
+            if_present(set_aside(&path)).map_err(|error| FileError::unwritten(&path, error))?;
+        }
+
         let dir = tasks_dir.join(DIR);
         let unreadable = |error| FileError::unreadable(&dir, error);
         let entries = match fs::read_dir(&dir) {
@@ -70,7 +78,7 @@ impl SecretFile {
         let needed: BTreeSet<_> = open.map(|task| Self::new(tasks_dir, task).0).collect();
         for entry in entries {
             let path = entry.map_err(unreadable)?.path();
-            if !needed.contains(&path) {
+            if !needed.contains(&path) && !path.to_string_lossy().ends_with(DAMAGED_SUFFIX) {
                 Self(path).remove();
             }
         }
@@ -80,9 +88,28 @@ impl SecretFile {
 
 #[cfg(test)]
 mod tests {
+    use std::iter::{empty, once};
     use std::os::unix::fs::MetadataExt as _;
 
     use super::*;
+
+    fn secrets() -> Secrets {
+        Secrets::from_iter([("KEY".to_owned(), "hunter2".to_owned())])
+    }
+
+    #[test]
+    fn secrets_of_a_damaged_task_are_set_aside() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = SecretFile::new(dir.path(), Hash::ZERO);
+        file.write(secrets()).unwrap();
+        let written = fs::read(&file.0).unwrap();
+
+        for _ in 0..2 {
+            SecretFile::sweep(dir.path(), empty(), once(Hash::ZERO)).unwrap();
+        }
+        let kept = fs::read(file.0.with_extension("damaged")).unwrap();
+        assert_eq!(kept, written);
+    }
 
     #[test]
     fn only_the_secrets_of_open_tasks_survive_a_crash() {
@@ -90,13 +117,9 @@ mod tests {
         let [open, ended] =
             [Hash::ZERO, Hash::of(b"ended")].map(|task| SecretFile::new(dir.path(), task));
         for file in [&open, &ended] {
-            file.write(Secrets::from_iter([(
-                "KEY".to_owned(),
-                "hunter2".to_owned(),
-            )]))
-            .unwrap();
+            file.write(secrets()).unwrap();
         }
-        SecretFile::sweep(dir.path(), [Hash::ZERO].into_iter()).unwrap();
+        SecretFile::sweep(dir.path(), once(Hash::ZERO), empty()).unwrap();
         assert!(open.read().is_ok() && !ended.0.exists());
         assert_eq!(open.0.metadata().unwrap().mode() & 0o777, 0o600);
         fs::write(&open.0, r#""hunter2""#).unwrap();
