@@ -112,7 +112,7 @@ function outcomeOf({ outcome, model, calls }) {
   switch (outcome) {
     case 'single': return `${model} has answered alone.`;
     case 'agreed': return calls.some((call) => call.duty === 'sample') ? `The samples of ${model} agree.` : 'The models agree on the final answer.';
-    case 'escalated': return `Too few voters agreed, so this is the answer of ${model}.`;
+    case 'escalated': return `Too few voters agreed on a whole answer, so this is the answer of ${model}.`;
     case 'merged': return `${model} merged the drafts.`;
     case 'unconfirmed': return `This answer of ${model} is unconfirmed: too few models agree.`;
     default: return 'There is no winner.';

@@ -284,7 +284,9 @@ fn verdict(sources: &Sources) -> String {
             format!("The samples of {model} agree.")
         }
         Outcome::Agreed => "The models agree on the final answer.".to_owned(),
-        Outcome::Escalated => format!("Too few voters agreed, so this is the answer of {model}."),
+        Outcome::Escalated => {
+            format!("Too few voters agreed on a whole answer, so this is the answer of {model}.")
+        }
         Outcome::Merged => format!("{model} merged the drafts."),
         Outcome::Unconfirmed => {
             format!("This answer of {model} is unconfirmed: too few models agree.")

@@ -23,7 +23,7 @@
 //!
 //! let question = Question::new("What is the capital of France?");
 //! let replies = ["Lyon", "Paris", "It lies on the Seine.\nAnswer: **Paris**"];
-//! let groups = tally(replies.iter().enumerate().filter_map(|(at, reply)| Some((at, question.final_answer(reply)?))));
+//! let groups = tally(replies.iter().enumerate().filter_map(|(at, reply)| Some((at, question.vote(reply)?.answer))));
 //! assert_eq!(groups[0].answer.to_string(), "Paris");
 //! assert_eq!(groups[0].voters, [1, 2]);
 //! ```

@@ -5,8 +5,9 @@
 //! models, `prompt` writes the request of each call, and `report` describes the result.
 //!
 //! Each call is an ordinary one, so it is routed, checked, billed and logged like any other. The
-//! client gets the winner's reply unchanged, apart from its bill. A reply that is certain to win is
-//! streamed as it is generated. Dropping the future or the stream cancels all calls.
+//! client gets the winner's reply unchanged, apart from its bill. After an agreement, it gets only
+//! the text that was compared. A reply that is certain to win is streamed as it is generated.
+//! Dropping the future or the stream cancels all calls.
 
 mod prompt;
 mod report;
@@ -347,6 +348,9 @@ impl Meeting {
         }
 
         let mut reply = match winner.and_then(|winner| results[winner].take()) {
+            Some(result) if outcome == Outcome::Agreed => {
+                agreed_part(&self.prompt, result?, sources.model.as_deref())?
+            }
             Some(result) => result?,
             None => Reply::of_text(
                 self.prompt.request(),
@@ -358,6 +362,20 @@ impl Meeting {
         reply.note(COUNCIL, sources);
         Ok(reply)
     }
+}
+
+/// Returns the reply of the voter `model` without the text that no other voter has confirmed.
+fn agreed_part(prompt: &Prompt, reply: Reply, model: Option<&str>) -> Result<Reply, OpenAiError> {
+    let Some(text) = prompt.compared_part(&reply.summary.completion) else {
+        return Ok(reply);
+    };
+    let mut request = prompt.request().clone();
+    request.body.set("model", &model);
+    let usage = reply.summary.bill.map(|bill| bill.usage);
+
+    let mut part = Reply::of_text(&request, &text, usage.unwrap_or_default())?;
+    part.summary.notes = reply.summary.notes;
+    Ok(part)
 }
 
 impl Call {

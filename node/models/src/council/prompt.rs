@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use mesh30k_agents_core::Endpoint;
 use mesh30k_api::sources::{EMPTY_ANSWER, SourceState};
 use mesh30k_ledger::types::Hash;
-use mesh30k_models_core::answer::{FinalAnswer, MARK_INSTRUCTION, Question, names_a_marker};
+use mesh30k_models_core::answer::{FinalAnswer, MARK_INSTRUCTION, Question, Vote, names_a_marker};
 use mesh30k_models_core::calls::{
     COUNCIL, Completion, RequestNeeds, ToolCall, estimate_prompt_tokens,
 };
@@ -46,6 +46,8 @@ pub(super) struct Prompt {
     request: Request,
     needs: RequestNeeds,
     question: Question,
+    /// Whether the client needs all of a reply, so that replies are compared only as a whole.
+    needs_whole_reply: bool,
     mode: Mode,
 }
 
@@ -92,13 +94,25 @@ impl Prompt {
         );
 
         let messages = messages(&request.body, request.endpoint);
+        let instructions = messages.iter().filter(|it| it["role"] != "assistant");
+        let mut instructions: Vec<String> = instructions.map(text_of).collect();
+        instructions.extend(
+            request
+                .body
+                .value("instructions")
+                .as_str()
+                .map(str::to_owned),
+        );
         let question = Question::new(
             &messages
                 .iter()
                 .rfind(|it| is_user(it))
                 .map(text_of)
                 .unwrap_or_default(),
-        );
+        )
+        .with_instructions(&instructions.join("\n"));
+        let needs_whole_reply =
+            has_format_field(&request.body) || request.body.value("logprobs") == true;
 
         // After a tool call, there is no message of the user to which drafts could be added.
         let is_thorough = request.option("thorough")? == Some(true);
@@ -112,6 +126,7 @@ impl Prompt {
             request,
             needs,
             question,
+            needs_whole_reply,
             mode,
         })
     }
@@ -203,12 +218,16 @@ impl Prompt {
 
         let answer = match choice.tool_calls.as_slice() {
             _ if is_cut_off => None,
-            [] => self.question.final_answer(text),
-            calls => calls
-                .iter()
-                .map(call_as_json)
-                .collect::<Option<Value>>()
-                .map(FinalAnswer::of_json),
+            [] => self.vote(text).map(|vote| vote.answer),
+            // The client also gets any text beside the calls.
+            calls => {
+                let remark = Some(text.trim()).filter(|text| !text.is_empty());
+                let parts = calls.iter().map(call_as_json);
+                parts
+                    .chain(remark.map(|text| Some(text.into())))
+                    .collect::<Option<Value>>()
+                    .map(FinalAnswer::of_json)
+            }
         };
 
         let final_answer = answer
@@ -222,21 +241,42 @@ impl Prompt {
         };
         Ok((answer.map_or(Ending::Inconclusive, Ending::Answered), state))
     }
+
+    /// Returns the compared text of a voter's reply, or `None` if all of it was compared.
+    pub(super) fn compared_part(&self, completion: &Completion) -> Option<String> {
+        let choice = completion.choices.first()?;
+        if !choice.tool_calls.is_empty() {
+            return None;
+        }
+        let compared = self.vote(choice.answer())?.compared_text;
+        (compared != choice.text).then_some(compared)
+    }
+
+    fn vote(&self, text: &str) -> Option<Vote> {
+        if self.needs_whole_reply {
+            self.question.whole_vote(text)
+        } else {
+            self.question.vote(text)
+        }
+    }
 }
 
 /// Asks the model to mark its final answer, unless the request has a format of its own or does not
 /// end with the user's message.
 pub fn ask_for_marked_answer(body: &mut RequestBody, endpoint: Endpoint) {
     let messages = messages(body, endpoint);
-    let has_format_field = FORMAT_FIELDS
-        .iter()
-        .any(|field| !body.value(field).is_null());
     let has_own_marker = messages
         .iter()
         .any(|message| names_a_marker(&text_of(message)));
-    if !has_format_field && !has_own_marker && messages.last().is_some_and(is_user) {
+    if !has_format_field(body) && !has_own_marker && messages.last().is_some_and(is_user) {
         instruct(body, endpoint, MARK_INSTRUCTION);
     }
+}
+
+fn has_format_field(body: &RequestBody) -> bool {
+    FORMAT_FIELDS
+        .iter()
+        .any(|field| !body.value(field).is_null())
 }
 
 fn is_user(message: &Value) -> bool {
@@ -379,6 +419,20 @@ mod tests {
             "{parts}"
         );
         assert!(merge.raw("tools").is_none());
+    }
+
+    #[test]
+    fn reply_in_a_prescribed_format_is_compared_whole() {
+        let messages = json!([{ "role": "user", "content": r#"Fill "run" and "answer"."# }]);
+        let content = r#"{"run": "rm", "answer": 1}"#;
+        let mut completion = Completion::default();
+        completion.read(&json!({ "choices": [{ "message": { "content": content } }] }).into());
+        let compared_part = |format: Value| {
+            let body = json!({ "messages": messages, "response_format": format });
+            prompt(Endpoint::Chat, body).compared_part(&completion)
+        };
+        assert_eq!(compared_part(Value::Null).unwrap(), r#"{"answer": 1}"#);
+        assert_eq!(compared_part(json!({ "type": "json_object" })), None);
     }
 
     #[test]

@@ -86,12 +86,20 @@ def sources_name_every_model_and_member():
     follow("Paris", MARKED, "Lyon")
     reply = ask(CAPITAL)
     sources = reply.mesh30k["council"]
-    same((text(reply), sources["votes"]), (MARKED, [{"answer": "Paris", "calls": [0, 1]}]))
+    same((text(reply), reply.model, sources["votes"]), ("Paris", MODELS[1], [{"answer": "Paris", "calls": [0, 1]}]))
     same([(call["model"], call["member"]) for call in sources["calls"]], list(zip(MODELS, ["ana", "ben"])))
     same(request_counts(), [1, 1, 0])
     assert '"Answer:"' in servers[0].requests[0]["messages"][0]["content"]
     chunks = client.chat.completions.create(model="council", messages=[{"role": "user", "content": CAPITAL}], stream=True)
     assert "Paris" in "".join(chunk.choices[0].delta.content or "" for chunk in chunks)
+
+
+def only_the_compared_text_is_agreed():
+    for marked, expected in [("42", ("agreed", "42")), ("see above", ("escalated", "Run du."))]:
+        follow(f"Run ls -S.\nAnswer: {marked}", f"Run rm -r *.\nAnswer: {marked}", "Run du.")
+        reply = ask("How?")
+        same((outcome(reply), text(reply)), expected)
+        same(user.run("ask", "--model", COUNCIL, "How?").strip(), expected[1])
 
 
 def slow_voter_is_cancelled_and_the_bill_equals_the_ledger():
@@ -210,6 +218,10 @@ def plan_asks_the_council_of_other_members():
     same((result["final_answer"], result["votes"], result["outcome"]), ("Paris", 2, "agreed"))
     logs = user.run("plan", "logs", "capital")
     assert all(word in logs for word in [*MODELS[:2], "ana", "ben"]), logs
+    # An attached server may have new weights, so its answers are not reused.
+    follow("Nice", "Nice", "Lyon")
+    user.run("plan", "run", "capital.plan")
+    same(json.loads(user.run("plan", "result", "capital", "vote"))["answer"], "Nice")
 
 
 async def mcp_over_http(token, **arguments):
@@ -331,6 +343,7 @@ with Lab() as lab:
     check(
         council_is_as_good_as_the_strong_model_with_fewer_calls,
         sources_name_every_model_and_member,
+        only_the_compared_text_is_agreed,
         slow_voter_is_cancelled_and_the_bill_equals_the_ledger,
         one_budget_covers_all_calls,
         thorough_ask_merges_drafts_about_its_stdin,

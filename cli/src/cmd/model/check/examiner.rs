@@ -234,8 +234,7 @@ impl<'a> Examiner<'a> {
         marks: &[Mark],
     ) -> Score {
         let pairs = self.set.exercises.iter().zip(replies);
-        let answers =
-            pairs.map(|(exercise, reply)| Some(final_answer(exercise, reply)?.fingerprint()));
+        let answers = pairs.map(|(exercise, reply)| Some(vote(exercise, reply)?.fingerprint()));
 
         let bills = replies.iter().filter_map(|reply| reply.bill);
         let tokens = bills.clone().map(|bill| bill.usage.tokens()).sum();
@@ -285,6 +284,12 @@ fn describe(target: &Target, exercise: &Exercise, reply: &Reply) -> Value {
         "reply": reply.text,
         "final_answer": final_answer.as_ref().map(FinalAnswer::text),
     })
+}
+
+/// Returns the answer on which a council could agree with a reply.
+fn vote(exercise: &Exercise, reply: &Reply) -> Option<FinalAnswer> {
+    let answer = exercise.question.vote(&reply.text)?.answer;
+    (reply.ending == Ending::Complete && answer.is_sufficient()).then_some(answer)
 }
 
 fn final_answer(exercise: &Exercise, reply: &Reply) -> Option<FinalAnswer> {

@@ -18,6 +18,8 @@ pub struct FinalAnswer {
     /// The form that is compared.
     canonical: String,
     extent: Extent,
+    /// See [`Self::is_sufficient`].
+    is_sufficient: bool,
 }
 
 /// How much of the reply a [`FinalAnswer`] covers.
@@ -44,13 +46,13 @@ impl FinalAnswer {
             text: json.to_string(),
             canonical: json.to_string(),
             extent: Extent::Exact,
+            is_sufficient: true,
         }
     }
 
     /// Reads a reply that is one JSON object or list, possibly in a code block.
     pub(super) fn of_json_text(reply: &str) -> Option<Self> {
-        let text = spelling::unwrapped(reply.trim());
-        let json: Value = serde_json::from_str(text.strip_prefix("json").unwrap_or(text)).ok()?;
+        let json: Value = serde_json::from_str(spelling::without_json_fence(reply)).ok()?;
         (json.is_object() || json.is_array()).then(|| Self::short(Self::of_json(json).text()))
     }
 
@@ -60,6 +62,7 @@ impl FinalAnswer {
             text: text.to_owned(),
             canonical: spelling::canonical(text),
             extent: Extent::Exact,
+            is_sufficient: true,
         }
     }
 
@@ -79,6 +82,18 @@ impl FinalAnswer {
             extent: Extent::OpenEnded,
             ..self
         }
+    }
+
+    pub(super) fn insufficient(self) -> Self {
+        Self {
+            is_sufficient: false,
+            ..self
+        }
+    }
+
+    /// Returns whether the answer can be delivered without the rest of its reply.
+    pub const fn is_sufficient(&self) -> bool {
+        self.is_sufficient
     }
 
     /// Uses a one-line reply as the answer. Returns `None` for longer replies, which are almost
@@ -146,7 +161,7 @@ fn normalise(json: &mut Value) {
 /// An answer and the voters who gave it.
 #[derive(Clone, Debug)]
 pub struct Group<Voter> {
-    /// The answer as the first voter spelled it.
+    /// The answer as the first voter spelled it. It is sufficient if any voter's is.
     pub answer: FinalAnswer,
     pub voters: Vec<Voter>,
 }
@@ -157,7 +172,10 @@ pub fn tally<Voter>(votes: impl IntoIterator<Item = (Voter, FinalAnswer)>) -> Ve
     let mut groups: Vec<Group<Voter>> = Vec::new();
     for (voter, answer) in votes {
         match groups.iter_mut().find(|group| group.answer == answer) {
-            Some(group) => group.voters.push(voter),
+            Some(group) => {
+                group.answer.is_sufficient |= answer.is_sufficient;
+                group.voters.push(voter);
+            }
             None => groups.push(Group {
                 answer,
                 voters: vec![voter],

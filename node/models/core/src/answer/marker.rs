@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 use serde_json::Value;
 
+use super::spelling;
 use crate::pattern::pattern;
 
 /// The text to append to a question, so that the model marks its answer.
@@ -20,44 +21,139 @@ static LABEL: LazyLock<Regex> = LazyLock::new(|| {
     pattern(r"(?im)(?:^[#>* ]*|\. \**)(?:final |correct )?answer(?:\*\*:|:\*\*|:)")
 });
 static PHRASE: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)\banswer is\b:?"));
+/// [`PHRASE`] as a sentence of its own, which no other words qualify.
+static CONCLUSION: LazyLock<Regex> =
+    LazyLock::new(|| pattern(r"(?im)(?:^[#>* ]*|\. \**)the (?:final |correct )?answer is\b:?"));
+/// The labels of GSM8K, on which many models were trained.
+static LAST_LINE: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?m)^(?:A:|####) (.+)\s*\z"));
+
+/// A way to mark an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Marker {
+    JsonField,
+    Tag,
+    Box,
+    Label,
+    Phrase,
+    LastLine,
+}
 
 /// The answers that a reply marks. Several may be the parts of one answer.
-pub(super) enum Marked {
-    /// The marker also shows where each answer ends.
-    Delimited(Vec<String>),
-    /// Nothing shows where an answer ends, so each has all the text up to the next marker.
-    Prose(Vec<String>),
+pub(super) struct Marked {
+    pub(super) marker: Marker,
+    /// If the marker does not show where an answer ends, each has all text up to the next marker.
+    pub(super) texts: Vec<String>,
 }
 
-/// Returns whether a request mentions a marker, which means that it prescribes its own answer
-/// format.
+impl Marker {
+    const ALL: [Self; 6] = [
+        Self::JsonField,
+        Self::Tag,
+        Self::Box,
+        Self::Label,
+        Self::Phrase,
+        Self::LastLine,
+    ];
+
+    /// Returns the markers that a request mentions.
+    pub(super) fn named_in(request: &str) -> impl Iterator<Item = Self> {
+        Self::ALL
+            .into_iter()
+            .filter(move |marker| request.contains(marker.name()))
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::JsonField => r#""answer""#,
+            Self::Tag => "<answer>",
+            Self::Box => r"\boxed",
+            Self::Label => "Answer:",
+            Self::Phrase => "answer is",
+            Self::LastLine => "#### ",
+        }
+    }
+
+    /// Returns whether the marker also shows where its answer ends.
+    pub(super) const fn is_delimited(self) -> bool {
+        matches!(self, Self::JsonField | Self::Tag | Self::Box)
+    }
+
+    /// Returns a text that has only this marker and `answer`, which was found in `reply`.
+    pub(super) fn write(self, answer: &str, reply: &str) -> String {
+        match self {
+            Self::JsonField => {
+                let is_string = JSON_FIELD
+                    .split(reply)
+                    .skip(1)
+                    .any(|it| it.starts_with('"'));
+                if is_string || serde_json::from_str::<Value>(answer).is_err() {
+                    format!(r#"{{"answer": {}}}"#, Value::from(answer))
+                } else {
+                    format!(r#"{{"answer": {answer}}}"#)
+                }
+            }
+            Self::Tag => format!("<answer>{answer}</answer>"),
+            Self::Box => format!("{BOX}{answer}}}"),
+            Self::Label => format!("Answer: {answer}"),
+            Self::Phrase => format!("The answer is {answer}"),
+            Self::LastLine => format!("#### {answer}"),
+        }
+    }
+}
+
+impl Marked {
+    fn one(marker: Marker, text: &str) -> Self {
+        Self {
+            marker,
+            texts: vec![text.to_owned()],
+        }
+    }
+}
+
+/// Returns whether a request mentions a delimited marker, which means that it prescribes its own
+/// answer format.
 pub fn names_a_marker(request: &str) -> bool {
-    [r#""answer""#, "<answer>", r"\boxed"]
-        .iter()
-        .any(|marker| request.contains(marker))
+    Marker::named_in(request).any(Marker::is_delimited)
 }
 
-/// Returns the marked answers. If the reply has several kinds of marker, the most explicit kind
-/// wins.
+/// Returns the labelled or delimited answers. If the reply has several kinds of marker, the most
+/// explicit kind wins.
 pub(super) fn find(reply: &str) -> Option<Marked> {
     let labelled: Vec<&str> = texts_after(&LABEL, reply).collect();
     // A reply may box the result of a step, and label its answer afterwards.
     let ends_with_label = labelled.last().is_some_and(|last| !names_a_marker(last));
     if ends_with_label {
         let answers = labelled.into_iter().map(without_inner_phrase);
-        return Some(Marked::Prose(answers.map(str::to_owned).collect()));
+        return Some(Marked {
+            marker: Marker::Label,
+            texts: answers.map(str::to_owned).collect(),
+        });
     }
 
-    let delimited = [json_fields, tags, boxes]
-        .iter()
-        .map(|find_all| find_all(reply))
-        .find(|answers| !answers.is_empty());
-    if let Some(answers) = delimited {
-        return Some(Marked::Delimited(answers));
-    }
+    [Marker::JsonField, Marker::Tag, Marker::Box]
+        .into_iter()
+        .zip([json_fields, tags, boxes])
+        .map(|(marker, find_all)| Marked {
+            marker,
+            texts: find_all(reply),
+        })
+        .find(|marked| !marked.texts.is_empty())
+}
 
+/// Returns the answer with which a reply concludes, as in "The answer is 5" or "#### 5".
+pub(super) fn find_conclusion(reply: &str) -> Option<Marked> {
+    if let Some(answer) = texts_after(&CONCLUSION, reply).last() {
+        return Some(Marked::one(Marker::Phrase, answer));
+    }
+    // With any text but a number, the line is a heading or a part of a dialogue.
+    let answer = LAST_LINE.captures(reply)?.get(1)?.as_str().trim();
+    spelling::number(answer).map(|_| Marked::one(Marker::LastLine, answer))
+}
+
+/// Returns what follows the last "answer is", in whatever sentence.
+pub(super) fn find_phrase(reply: &str) -> Option<Marked> {
     let answer = texts_after(&PHRASE, reply).last()?;
-    Some(Marked::Prose(vec![answer.to_owned()]))
+    Some(Marked::one(Marker::Phrase, answer))
 }
 
 fn texts_after<'a>(marker: &'a Regex, reply: &'a str) -> impl Iterator<Item = &'a str> {

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::marker::{self, Marked};
+use super::marker::{self, Marked, Marker};
 use super::{FinalAnswer, spelling};
 use crate::pattern::pattern;
 
@@ -28,7 +28,9 @@ static LINE_END: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?:[.。]|</?\w+>)
 pub struct Question {
     /// The letters of a multiple-choice question. Empty for any other.
     options: BTreeSet<char>,
-    /// Replaces the built-in markers.
+    /// The built-in markers that the request mentions.
+    named: Vec<Marker>,
+    /// Replaces the built-in markers in a grade.
     marker: Option<Regex>,
 }
 
@@ -47,8 +49,16 @@ impl Question {
         }
         Self {
             options,
+            named: Marker::named_in(text).collect(),
             marker: None,
         }
+    }
+
+    /// Adds the request's instructions, such as its system message, which may name a marker.
+    #[must_use]
+    pub fn with_instructions(mut self, text: &str) -> Self {
+        self.named.extend(Marker::named_in(text));
+        self
     }
 
     /// Reads only the answers that `marker` matches. The answer is the first group of the last
@@ -61,7 +71,8 @@ impl Question {
         }
     }
 
-    /// Returns the final answer of a complete reply, by the rules of [the module](super).
+    /// Returns the answer by which a complete reply is graded. Unlike a [vote](Self::vote), it can be
+    /// an unmarked number or letter on the last line.
     pub fn final_answer(&self, reply: &str) -> Option<FinalAnswer> {
         if let Some(marker) = &self.marker {
             let found = marker.captures_iter(reply).last()?;
@@ -70,18 +81,25 @@ impl Question {
             return (!answer.is_empty()).then(|| self.delimited(answer));
         }
 
-        match marker::find(reply) {
-            Some(Marked::Delimited(texts)) => {
-                FinalAnswer::joined(texts.iter().map(|text| self.delimited(text)))
-            }
-            Some(Marked::Prose(texts)) => {
-                FinalAnswer::joined(texts.iter().map(|text| self.prose(text)))
-                    .map(FinalAnswer::open_ended)
-            }
+        match marker::find(reply).or_else(|| marker::find_phrase(reply)) {
+            Some(marked) => self.marked(&marked),
             None => FinalAnswer::of_json_text(reply)
                 .or_else(|| self.last_line(reply))
                 .or_else(|| FinalAnswer::of_line(reply)),
         }
+    }
+
+    /// Reads the answers that a reply marks.
+    pub(super) fn marked(&self, Marked { marker, texts }: &Marked) -> Option<FinalAnswer> {
+        if marker.is_delimited() {
+            return FinalAnswer::joined(texts.iter().map(|text| self.delimited(text)));
+        }
+        FinalAnswer::joined(texts.iter().map(|text| self.prose(text))).map(FinalAnswer::open_ended)
+    }
+
+    /// Returns whether the request mentions `marker`.
+    pub(super) fn names(&self, marker: Marker) -> bool {
+        self.named.contains(&marker)
     }
 
     pub(super) fn is_multiple_choice(&self) -> bool {
@@ -134,7 +152,7 @@ impl Question {
 
     /// Extracts the letter from `B`, `(B)` or `B) Jupiter`. Returns `None` if the text also
     /// mentions another option.
-    fn option<'a>(&self, text: &'a str) -> Option<&'a str> {
+    pub(super) fn option<'a>(&self, text: &'a str) -> Option<&'a str> {
         let letter = CHOSEN.captures(text)?.get(1)?.as_str();
         let is_option = |word: &str| word.chars().all(|it| self.options.contains(&it));
         let has_other = LETTER

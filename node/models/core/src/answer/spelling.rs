@@ -54,6 +54,12 @@ pub(super) fn unwrapped(mut answer: &str) -> &str {
     answer
 }
 
+/// Returns a reply without the code block around its JSON.
+pub(super) fn without_json_fence(reply: &str) -> &str {
+    let text = unwrapped(reply.trim());
+    text.strip_prefix("json").unwrap_or(text)
+}
+
 /// Returns the form in which an unwrapped answer is compared.
 pub(super) fn canonical(answer: &str) -> String {
     if let Some(number) = number(answer) {

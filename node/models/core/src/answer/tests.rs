@@ -4,7 +4,7 @@ use super::*;
 
 const OPTIONS: &str = "Which planet is the largest?\nA) Mars\nB) Jupiter\nC) Venus\nD) Earth";
 
-/// Each question has classes of replies. Replies agree exactly if they are in one class.
+/// Each question has classes of replies. Their final answers are equal exactly within a class.
 const CLASSES: &[(&str, &[&[&str]])] = &[
     (
         "A farm has 9 rows of 60 trees. How many trees does it have?",
@@ -134,7 +134,7 @@ const CLASSES: &[(&str, &[&[&str]])] = &[
 ];
 
 #[test]
-fn replies_agree_exactly_if_their_answers_are_equal() {
+fn final_answers_differ_only_in_their_spelling() {
     for (text, classes) in CLASSES {
         let question = Question::new(text);
         let replies = classes.concat();
@@ -150,7 +150,7 @@ fn replies_agree_exactly_if_their_answers_are_equal() {
 }
 
 #[test]
-fn unmarked_text_of_several_lines_has_no_vote() {
+fn unmarked_text_of_several_lines_has_no_final_answer() {
     for reply in [
         "",
         "Yes, use:\n```\nls -S\n```",
@@ -229,6 +229,7 @@ proptest! {
     ) {
         let question = Question::new(&question);
         question.grade(&reply, std::slice::from_ref(&reply));
+        question.vote(&reply);
         if let Some(answer) = question.final_answer(&reply) {
             prop_assert!(!answer.to_string().contains('\n'));
         }

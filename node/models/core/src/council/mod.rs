@@ -8,6 +8,9 @@
 //!                            --> it has no short answer --> three drafts --> a merge -> Merged
 //! ```
 //!
+//! An agreement counts only on a [sufficient](FinalAnswer::is_sufficient) answer, because the user
+//! gets nothing but the compared text.
+//!
 //! Without an agreement or a stronger model, the most votes win. Equal votes are a
 //! [`Outcome::Tied`]. [`choose`] picks the models and the mode from the results of a check.
 //!
@@ -106,7 +109,7 @@ pub enum Ending {
 pub enum Outcome {
     /// One model gave this answer, and no other has confirmed or contradicted it.
     Single,
-    /// A quorum of the voters gave this answer.
+    /// A quorum of the voters gave this answer. It has only the text that was compared.
     Agreed,
     /// The strongest model gave this answer, because the voters had not agreed.
     Escalated,
@@ -164,7 +167,7 @@ impl Call {
     }
 
     const fn has_short_answer(&self) -> bool {
-        matches!(&self.ending, Some(Ending::Answered(answer)) if !answer.is_whole_reply())
+        matches!(&self.ending, Some(Ending::Answered(answer)) if answer.is_sufficient() && !answer.is_whole_reply())
     }
 }
 
@@ -289,11 +292,10 @@ impl Council {
             return finish(Outcome::Escalated, seats);
         }
 
-        // Until the strongest model has replied, a quorum of voters decides. The reply of the
-        // strongest agreeing voter is used.
-        if let Some(leaders) = self.votes().first()
-            && leaders.voters.len() >= quorum
-            && let Some(winner) = leaders.voters.last()
+        // Until the strongest model has replied, a quorum of voters decides. The strongest agreeing
+        // voter's spelling is used.
+        if let Some(agreed) = self.agreement(quorum)
+            && let Some(winner) = agreed.voters.last()
         {
             return finish(Outcome::Agreed, *winner);
         }
@@ -330,8 +332,17 @@ impl Council {
         let (seats, quorum) = self.seats_and_quorum();
         let voters = self.calls.iter().take(seats);
         let running = voters.filter(|call| call.is_running()).count();
+        if running == 0 {
+            return self.agreement(quorum).is_some();
+        }
         let most_votes = self.votes().first().map_or(0, |group| group.voters.len());
         most_votes + running >= quorum
+    }
+
+    /// Returns the sufficient answer that has at least `quorum` votes.
+    fn agreement(&self, quorum: usize) -> Option<Group<usize>> {
+        let mut groups = self.votes().into_iter();
+        groups.find(|group| group.voters.len() >= quorum && group.answer.is_sufficient())
     }
 
     fn next_of_thorough(&self) -> Action {
@@ -345,10 +356,10 @@ impl Council {
             return WAIT;
         }
 
-        if let Some(leaders) = self.votes().first()
-            && let [winner, _, ..] = leaders.voters[..]
+        if let Some(agreed) = self.agreement(2)
+            && let Some(winner) = agreed.voters.first()
         {
-            return finish(Outcome::Agreed, winner);
+            return finish(Outcome::Agreed, *winner);
         }
 
         let models: Vec<usize> = self.panel.best_first().collect();

@@ -5,8 +5,8 @@ use crate::answer::Question;
 
 const STRONGEST: usize = 9;
 
-/// What a call does: how long it takes, and its reply. `!` fails, `?` has no final answer, and a
-/// letter is a text.
+/// What a call does: how long it takes, and its reply. `!` fails, `?` has no final answer, a
+/// letter is a text, and `^` is a longer text that marks `a` as its answer.
 type Script = (u64, char);
 
 /// The observable course of a council.
@@ -66,8 +66,13 @@ fn ending(reply: char) -> Ending {
     match reply {
         '!' => Ending::Failed,
         '?' => Ending::Inconclusive,
-        _ => Ending::Answered(Question::new("").final_answer(&reply.to_string()).unwrap()),
+        '^' => vote("Run rm -r *.\nAnswer: a"),
+        _ => vote(&reply.to_string()),
     }
+}
+
+fn vote(reply: &str) -> Ending {
+    Ending::Answered(Question::new("").vote(reply).unwrap().answer)
 }
 
 #[track_caller]
@@ -101,6 +106,21 @@ fn strongest_is_asked_as_soon_as_no_quorum_is_possible() {
     );
     assert_ends(&run, Outcome::Escalated, Some(2), 6);
     assert_eq!(run.calls[2], (STRONGEST, Duty::Escalation));
+}
+
+#[test]
+fn answer_that_needs_its_reply_is_not_agreed() {
+    let cascade = |scripts: &[Script]| run(2, Some(STRONGEST), Mode::Cascade, scripts);
+    let escalated = cascade(&[(1, '^'), (2, '^'), (5, '?')]);
+    assert_ends(&escalated, Outcome::Escalated, Some(2), 7);
+    assert_eq!(escalated.streamed, [2]);
+    assert_ends(&cascade(&[(1, '^'), (2, 'a')]), Outcome::Agreed, Some(1), 2);
+
+    let scripts = [(1, '^'); 5];
+    let equals = run(2, None, Mode::Cascade, &scripts);
+    assert_ends(&equals, Outcome::Unconfirmed, Some(1), 1);
+    let thorough = run(2, Some(STRONGEST), Mode::Thorough, &scripts);
+    assert_ends(&thorough, Outcome::Merged, Some(4), 3);
 }
 
 #[test]

@@ -63,10 +63,10 @@ fn council_matches_the_strong_model_with_fewer_calls_to_it() {
         let verdict = loop {
             match council.poll(0) {
                 Action::Call { model, .. } => {
-                    let answer = question.final_answer(&record.responses[MODELS[model]]);
+                    let vote = question.vote(&record.responses[MODELS[model]]);
                     council.on_ended(
                         called.len(),
-                        answer.map_or(Ending::Inconclusive, Ending::Answered),
+                        vote.map_or(Ending::Inconclusive, |it| Ending::Answered(it.answer)),
                         0,
                     );
                     called.push(MODELS[model]);
