@@ -70,7 +70,7 @@ impl Gateway {
         for server in servers {
             // The list of servers may be older than a replacement, but the ledger is not.
             let follows_listing = own_if_public.is_none_or(|own| own == server.owner);
-            let file = if follows_listing {
+            let file = if follows_listing && server.model.file.is_some() {
                 listed_file(server.name)
             } else {
                 None

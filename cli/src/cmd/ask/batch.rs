@@ -72,7 +72,14 @@ pub(super) fn run(
         &[absolute_path.as_os_str().as_encoded_bytes(), &settings],
     );
     let journal = cache_folder("answers")?.join(name.to_string());
-    let (mut batch, saved) = Batch::<Value>::open(journal, requests, None)?;
+    // If the model was replaced since the earlier run, its answers do not count.
+    let file = pool
+        .servers
+        .iter()
+        .filter(|row| pool.trusted_name(row).is_some_and(|name| name == model))
+        .filter_map(|row| row.model.file)
+        .max();
+    let (mut batch, saved) = Batch::<Value>::open(journal, requests, file)?;
     for (row, result) in answers.row_of_request.iter().zip(saved) {
         answers.rows[*row].result = result;
     }

@@ -76,6 +76,9 @@ pub(crate) fn runs_in_trial(action: &Action) -> bool {
     )
 }
 
+/// Changes when the cached answers of an earlier release must not be reused.
+const ANSWER_KEY_VERSION: u32 = 2;
+
 /// Returns the key under which a later run may reuse a program's result. Other calls have none.
 pub(crate) fn reuse_key(call: &Call) -> Option<Hash> {
     if Kind::of(&call.action) != Some(Kind::Wasm) {
@@ -93,8 +96,12 @@ pub(crate) fn answer_reuse_key(
     if call.is_checked {
         return None;
     }
+    // A server that names no file can get new weights under its old name.
+    if files.is_empty() || files.iter().any(|(_, file)| file.is_none()) {
+        return None;
+    }
     // The key includes the call's id, because a plan that repeats a prompt wants a new sample.
-    cache_key(call, &json!([call.id, files]))
+    cache_key(call, &json!([ANSWER_KEY_VERSION, call.id, files]))
 }
 
 fn cache_key(call: &Call, variant: &Json) -> Option<Hash> {
@@ -259,6 +266,8 @@ mod tests {
         let second = call("model.ask", "x#2", &[]);
         assert_ne!(answer_key(&first, b"old"), answer_key(&second, b"old"));
         assert_ne!(answer_key(&first, b"old"), answer_key(&first, b"new"));
+        let attached = ("tuned".parse().unwrap(), None);
+        assert_eq!(answer_reuse_key(&first, &BTreeSet::from([attached])), None);
         let checked = Call {
             is_checked: true,
             ..first
