@@ -79,6 +79,8 @@ pub(super) struct Attachment {
     /// Why the resident program exited, until it polls again.
     pub(super) failure: Option<String>,
     pub(super) model_report: Option<ModelReport>,
+    /// The listing of the model file that was asked last, if the node runs its server.
+    pub(super) model_listing: Option<Hash>,
     jobs: BTreeMap<LeaseId, OpenJob>,
 }
 
@@ -117,6 +119,7 @@ impl Attachment {
             log,
             failure: None,
             model_report: None,
+            model_listing: None,
             jobs,
         }
     }

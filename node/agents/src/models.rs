@@ -1,7 +1,7 @@
 //! What attached agents report about their models.
 
 use mesh30k_api::work::ModelReport;
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AgentId, Hash};
 use mesh30k_models_core::calls::{ModelInfo, is_candidate};
 use mesh30k_types::failure::Failure;
 
@@ -45,6 +45,17 @@ impl Attached {
     /// Returns the number of parameters of an agent's model, if it is known.
     pub fn parameters(&self, agent: AgentId) -> Option<u64> {
         self.model(agent)?.parameters
+    }
+
+    /// Records that the file of `listing` now answers an agent's calls.
+    pub fn set_model_listing(&self, agent: AgentId, listing: Hash) {
+        self.with(agent, |it| it.model_listing = Some(listing));
+    }
+
+    /// Returns the listing whose royalty is due for an agent's answers. A server that its owner runs
+    /// has none.
+    pub fn model_listing(&self, agent: AgentId) -> Option<Hash> {
+        self.with(agent, |it| it.model_listing).flatten()
     }
 
     /// Fails for an embedding model or a reranker, which cannot answer a task, and for a candidate,

@@ -1,6 +1,6 @@
 //! Aggregation of many runs into one receipt, so that the ledger verifies and stores only one.
 
-use mesh30k_ledger::features::escrow::{MAX_RECEIPT_RUNS, TaskReport};
+use mesh30k_ledger::features::escrow::{MAX_RECEIPT_RUNS, ModelCalls, TaskReport};
 use mesh30k_ledger::types::Hash;
 
 /// Aggregates `reports` into one report. The sum of a single report is that report.
@@ -35,7 +35,17 @@ fn add(sum: &TaskReport, next: &TaskReport) -> Option<TaskReport> {
         return None;
     }
 
+    // A receipt names one listing. As on a model's tab, that of the last answer counts.
+    let model = match (sum.model, next.model) {
+        (Some(earlier), Some(last)) => Some(ModelCalls {
+            calls: earlier.calls.checked_add(last.calls)?,
+            ..last
+        }),
+        (earlier, last) => last.or(earlier),
+    };
+
     Some(TaskReport {
+        model,
         runs: sum.runs.checked_add(1)?,
         // An aggregate has no input or output hash, so no fraud proof can refer to it.
         input: Hash::ZERO,
@@ -69,6 +79,17 @@ mod tests {
         let sum = sum_reports(&[one; 3]).unwrap();
         assert_eq!((sum.runs, sum.fuel, sum.price), (3, 3, Uftns(21)));
         assert_eq!(sum.input, Hash::ZERO);
+    }
+
+    #[test]
+    fn sum_counts_the_calls_of_a_listed_model() {
+        let listing = Hash([7; 32]);
+        let model = |calls| Some(ModelCalls { listing, calls });
+        let one = TaskReport {
+            model: model(1),
+            ..receipt().report
+        };
+        assert_eq!(sum_reports(&[one; 3]).unwrap().model, model(3));
     }
 
     #[test]

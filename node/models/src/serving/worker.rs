@@ -225,6 +225,8 @@ impl Request {
             has_sent: AtomicBool::new(false),
             runtime: Handle::current(),
         };
+        self.attached
+            .set_model_listing(exchange.agent, exchange.listing);
         let asked_at = monotonic();
         let asked = Arc::clone(server);
         let offer = Arc::clone(&self.offer);

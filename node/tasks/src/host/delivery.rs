@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesh30k_agents_core::Usage;
 use mesh30k_api::harness::Fault;
-use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
+use mesh30k_ledger::features::escrow::{ModelCalls, TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::run::KEEP_MS;
@@ -75,6 +75,8 @@ impl DeliveryBuilder {
             .payment
             .as_ref()
             .map_or(Uftns::ZERO, |payment| payment.terms().rate);
+        let model_agent = order.agent.filter(|_| usage.is_some());
+        let listing = model_agent.and_then(|agent| services.attached.model_listing(agent));
         let report = TaskReport {
             task: run.key.id.task,
             // A paid receipt is for the only part of an escrow.
@@ -96,7 +98,7 @@ impl DeliveryBuilder {
             energy_mj: energy.energy_mj,
             energy_method: energy.method,
             intensity_mg_per_kwh: services.live_mg_per_kwh(),
-            model: None,
+            model: listing.map(|listing| ModelCalls { listing, calls: 1 }),
             host: services.me(),
             agent: order.agent.unwrap_or(AgentId(0)),
         };
