@@ -160,7 +160,7 @@ fn choose_model_command(session: &Session, pool: &Pool) -> Result<Vec<String>> {
         if let Some(model) = Found::first_chat_model(&server) {
             let attach = with_options(attach_command(&model, Some(server.as_str())));
             let question = format!(
-                "Ollama has the model {model}. {callers}\nRun {}?",
+                "Ollama at {server} has the model {model}. {callers}\nRun {}?",
                 command_text(&attach)
             );
             if is_confirmed(&question)? {

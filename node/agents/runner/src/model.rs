@@ -59,17 +59,21 @@ impl Watched {
     /// Asks the server again, and updates `found`.
     fn check(&self, found: &mut Found) -> ModelReport {
         let previous_id = found.id.clone();
-        let previous_kind = found.facts.kind;
-        if let Err(error) = found.refresh() {
+        let previous = found.facts;
+        let refreshed = found.refresh();
+        if found.id != previous_id
+            || (found.facts.kind, found.facts.ollama) != (previous.kind, previous.ollama)
+        {
+            *self.model.lock() = Arc::new(Model::new(found.clone()));
+        }
+
+        if let Err(error) = refreshed {
             let failure = Some(error.to_string());
             return ModelReport {
                 state: ModelState::Failing,
                 failure,
                 ..ModelReport::default()
             };
-        }
-        if found.id != previous_id || found.facts.kind != previous_kind {
-            *self.model.lock() = Arc::new(Model::new(found.clone()));
         }
         self.report_of(found)
     }

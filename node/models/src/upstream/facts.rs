@@ -18,6 +18,26 @@ pub struct Facts {
     pub abilities: Abilities,
     /// The number of requests that the server runs at once.
     pub slots: Option<u16>,
+    /// Where Ollama runs the model. `None` for any other server.
+    pub ollama: Option<OllamaPlace>,
+}
+
+/// Where Ollama runs a model of its list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OllamaPlace {
+    Local,
+    /// Ollama forwards each prompt to another host, on its user's account.
+    Cloud,
+}
+
+impl OllamaPlace {
+    /// Reads an entry of `/api/tags`, or the answer of `/api/show`.
+    pub(super) fn of(model: &Value) -> Self {
+        match model["remote_host"].as_str() {
+            None | Some("") => Self::Local,
+            Some(_) => Self::Cloud,
+        }
+    }
 }
 
 impl Facts {
@@ -66,6 +86,7 @@ impl Facts {
                 tools: None,
             },
             slots: positive(value_of("--parallel").and_then(|count| count.parse().ok())),
+            ollama: None,
         }
     }
 
@@ -86,6 +107,7 @@ impl Facts {
                 tools: properties["chat_template_caps"]["supports_tools"].as_bool(),
             },
             slots: positive(properties["total_slots"].as_u64()),
+            ollama: None,
         }
     }
 
@@ -108,6 +130,7 @@ impl Facts {
                 tools: has(list, "tools"),
             },
             slots: None,
+            ollama: Some(OllamaPlace::of(shown)),
         }
     }
 

@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// after 5 s.
 const REUSE_MAX: Duration = Duration::from_secs(4);
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-const CHUNK_BYTES_MAX: usize = 64 << 10;
+pub(super) const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// The version of Anthropic's API that its clients ask for. A client's own headers never reach the
 /// server.
 const ANTHROPIC_VERSION: &str = "2023-06-01";
@@ -139,6 +139,10 @@ impl Upstream {
         }
     }
 
+    pub(super) const fn address(&self) -> &Address {
+        &self.address
+    }
+
     pub(super) fn last_output(&self) -> TimeMs {
         *self.last_output.lock()
     }
@@ -150,6 +154,18 @@ impl Upstream {
     /// time limit. That stops the generation.
     pub(super) fn post(
         &self,
+        endpoint: Endpoint,
+        body: &[u8],
+        call: &dyn Call,
+        sink: Sink,
+    ) -> Result<(), FailRequest> {
+        self.post_at(&endpoint.server_path(), endpoint, body, call, sink)
+    }
+
+    /// Like [`Self::post`], for a server's own route that does the work of `endpoint`.
+    pub(super) fn post_at(
+        &self,
+        path: &str,
         endpoint: Endpoint,
         body: &[u8],
         call: &dyn Call,
@@ -189,7 +205,7 @@ impl Upstream {
                 None
             });
 
-            let answer = self.send(http, is_reused, endpoint, body);
+            let answer = self.send(http, is_reused, path, endpoint, body);
             let result = answer.and_then(|answer| self.read(answer, &mut timed_sink));
             drop(running);
             (result, watchdog.join().ok().flatten())
@@ -205,10 +221,11 @@ impl Upstream {
         &self,
         http: &Agent,
         is_reused: bool,
+        path: &str,
         endpoint: Endpoint,
         body: &[u8],
     ) -> Result<Response<Body>, FailRequest> {
-        let url = format!("{}{}", self.address.url, endpoint.server_path());
+        let url = format!("{}{path}", self.address.url);
         let content_type = if endpoint.info().is_form {
             FORM_CONTENT_TYPE
         } else {

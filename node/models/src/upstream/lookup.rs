@@ -9,7 +9,7 @@ use mesh30k_client::urls::percent_encode;
 use mesh30k_types::json::parse_untrusted;
 use serde_json::{Value, json};
 
-use super::facts::Facts;
+use super::facts::{Facts, OllamaPlace};
 use super::http::{API_KEY_VARIABLE, Address, error_message};
 
 /// Default addresses of Ollama, llama.cpp and vLLM.
@@ -50,7 +50,8 @@ impl Found {
     /// key. Blocks.
     ///
     /// # Errors
-    /// Fails if no server answers, or the name matches no model or several.
+    /// Fails if no server answers, the name matches no model or several, or the model runs in
+    /// Ollama's cloud.
     pub fn look_up(
         wanted: &str,
         server: Option<&str>,
@@ -95,6 +96,7 @@ impl Found {
 
         let (address, entry) = &models[index];
         let facts = describe(address, ids[index], entry, None)?;
+        check_place(ids[index], facts.ollama)?;
         Ok(Self {
             address: Address::clone(address),
             wanted: wanted.to_owned(),
@@ -104,14 +106,15 @@ impl Found {
         })
     }
 
-    /// Returns the name of the first model on `server` that may chat, or `None` if there is no such
-    /// model or server. Blocks.
+    /// Returns the name of the first model that runs on `server` and may chat, or `None` if there is
+    /// no such model or server. Blocks.
     pub fn first_chat_model(server: &str) -> Option<String> {
         let address = Address::new(server, None);
         let models = list(&address).ok()?;
         models.iter().take(LISTED_MAX).find_map(|entry| {
             let id = entry["id"].as_str()?;
-            let kind = describe(&address, id, entry, None).ok()?.kind;
+            let Facts { kind, ollama, .. } = describe(&address, id, entry, None).ok()?;
+            check_place(id, ollama).ok()?;
             kind.is_none_or(|kind| kind == ModelKind::Chat)
                 .then(|| id.to_owned())
         })
@@ -142,7 +145,7 @@ impl Found {
         )?;
         self.id = ids[index].to_owned();
         self.entry = entry.clone();
-        Ok(())
+        check_place(&self.id, self.facts.ollama)
     }
 
     pub(super) fn is_llama_cpp(&self) -> bool {
@@ -197,18 +200,48 @@ fn describe(
         return Ok(listed);
     }
 
-    // Only Ollama has these routes. It reads the model's file for `/api/show`, so that answer is
-    // reused.
-    let show = || {
-        ask(address, "/api/show", Some(json!({ "model": id })))
-            .ok()
-            .filter(|it| it["details"].is_object())
-    };
-    match cached.or_else(|| show().as_ref().map(Facts::of_shown)) {
-        Some(facts) if facts.state != ModelState::Unknown => {
-            Ok(facts.with_running(&ask(address, "/api/ps", None)?, id))
-        }
-        _ => Ok(listed),
+    // Ollama reads the model's file for `/api/show`, so that answer is reused.
+    let facts = cached.unwrap_or_else(|| describe_ollama(address, id, listed));
+    if facts.state == ModelState::Unknown {
+        return Ok(facts);
+    }
+    Ok(facts.with_running(&ask(address, "/api/ps", None)?, id))
+}
+
+/// Asks the routes that only Ollama has. Returns `listed` for any other server.
+fn describe_ollama(address: &Address, id: &str, listed: Facts) -> Facts {
+    // For a cloud model, `/api/show` may forward the cloud's own answer, which names no other host.
+    let tags = ask(address, "/api/tags", None).unwrap_or_default();
+    let mut tagged = tags["models"].as_array().into_iter().flatten();
+    let ollama = tagged.find(|it| it["name"] == id).map(OllamaPlace::of);
+    let listed = Facts { ollama, ..listed };
+    if ollama == Some(OllamaPlace::Cloud) {
+        return listed;
+    }
+
+    match ask(address, "/api/show", Some(json!({ "model": id }))) {
+        Ok(shown) if shown["details"].is_object() => Facts::of_shown(&shown),
+        _ => listed,
+    }
+}
+
+/// Refuses a model that only seems to run on its server.
+pub(super) fn check_place(id: &str, ollama: Option<OllamaPlace>) -> Result<(), LookupError> {
+    if ollama == Some(OllamaPlace::Cloud) {
+        return Err(LookupError(format!(
+            "{} runs in Ollama's cloud, so every caller's prompts would leave the mesh; attach a \
+             local model, or name the cloud's own URL with --server",
+            one_line(id)
+        )));
+    }
+    Ok(())
+}
+
+impl Address {
+    /// Returns the context size with which Ollama has loaded a model. Blocks.
+    pub(super) fn ollama_context_tokens(&self, id: &str) -> Option<u32> {
+        let running = ask(self, "/api/ps", None).ok()?;
+        Facts::default().with_running(&running, id).context_tokens
     }
 }
 
@@ -410,6 +443,22 @@ mod tests {
         asleep.facts.kind = Some(ModelKind::Reranker);
         asleep.refresh().unwrap();
         assert_eq!(asleep.facts.kind, Some(ModelKind::Reranker));
+    }
+
+    #[test]
+    fn cloud_model_is_neither_offered_nor_attached() {
+        let address = fake_server(|path| match path {
+            "/v1/models" => (200, json!({ "data": [{ "id": "far" }, { "id": "near" }] })),
+            "/api/tags" => {
+                let far = json!({ "name": "far", "remote_host": "https://ollama.example" });
+                (200, json!({ "models": [far, { "name": "near" }] }))
+            }
+            _ => (200, json!({ "details": {} })),
+        });
+        assert_eq!(Found::first_chat_model(&address.url).unwrap(), "near");
+        let find = |name| Found::look_up(name, Some(address.url.as_str()), None);
+        assert_eq!(find("near").unwrap().facts.ollama, Some(OllamaPlace::Local));
+        assert!(find("far").is_err_and(|error| error.0.contains("cloud")));
     }
 
     #[test]

@@ -3,11 +3,12 @@
 //!
 //! A call with an endpoint is proxied: the request reaches the server with only `model` changed,
 //! and the server's status and bytes go to the node as they arrive. Any other call is text in, text
-//! out.
+//! out. A prompt that the server would cut is refused (`ollama`).
 
 mod facts;
 mod http;
 mod lookup;
+mod ollama;
 mod stream_end;
 mod text;
 
@@ -22,12 +23,12 @@ use mesh30k_types::json::{error_text, parse_untrusted};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
-pub use self::facts::Facts;
+pub use self::facts::{Facts, OllamaPlace};
 pub use self::http::API_KEY_VARIABLE;
 pub(crate) use self::http::Address;
-use self::http::{Upstream, error_message};
-use self::lookup::RERANKER_STATUS;
+use self::http::{CHUNK_BYTES_MAX, Upstream, error_message};
 pub use self::lookup::{Found, LookupError};
+use self::lookup::{RERANKER_STATUS, check_place};
 use self::text::Text;
 
 /// Maximum number of tokens in the answer to a trial, so that a slow or thinking model attaches
@@ -37,6 +38,8 @@ const BAD_REQUEST: Head = Head {
     status: 400,
     format: Format::Json,
 };
+/// OpenAI's error code for a prompt that is too long.
+const TOO_LONG_CODE: &str = "context_length_exceeded";
 
 /// What llama.cpp says, with status 500, about an input that exceeds an encoder's context.
 const INPUT_TOO_LARGE: &str = " is too large to process";
@@ -83,6 +86,7 @@ pub struct Model {
     /// `None` if the server does not say.
     kind: Option<ModelKind>,
     is_llama_cpp: bool,
+    ollama: Option<OllamaPlace>,
     upstream: Upstream,
 }
 
@@ -94,6 +98,7 @@ impl Model {
             id: found.id,
             kind: found.facts.kind,
             is_llama_cpp,
+            ollama: found.facts.ollama,
             upstream: Upstream::new(found.address),
         }
     }
@@ -103,6 +108,10 @@ impl Model {
     /// # Errors
     /// Fails if the server does not answer, or refuses a call that has no endpoint.
     pub fn answer(&self, offer: &Offer, call: &dyn Call) -> Result<DoneRequest, FailRequest> {
+        // The model's name may have been given to a cloud model since it was attached.
+        check_place(&self.id, self.ollama)
+            .map_err(|error| FailRequest::retryable(error.to_string()))?;
+
         let text = match (offer.endpoint, offer.kind) {
             (Some(endpoint), _) => return self.proxy(endpoint, &offer.input, call),
             (None, OfferKind::Trial) => self.trial(offer, call)?,
@@ -112,6 +121,10 @@ impl Model {
             usage: text.usage,
             ..DoneRequest::new(text.content.into_bytes())
         })
+    }
+
+    const fn is_ollama(&self) -> bool {
+        self.ollama.is_some()
     }
 
     /// Returns the monotonic time at which the model last produced a part of any answer.
@@ -166,21 +179,22 @@ impl Model {
 
         if let Some(kind) = self.kind {
             self.check_kind(kind, endpoint)?;
-            // llama.cpp also takes `content`.
-            let mut inputs = ["input", "content"]
-                .into_iter()
-                .filter_map(|name| fields.get(name));
-            if endpoint == Endpoint::Embeddings && inputs.any(|input| has_token_ids(input)) {
-                let message = format!(
-                    "`input` has token ids, which may come from another model's tokeniser; send \
-                     text to {} instead. In LangChain, set check_embedding_ctx_length=False",
-                    self.id
-                );
-                return Err(Refusal {
-                    message,
-                    param: Some("input".into()),
-                });
-            }
+        }
+
+        // llama.cpp also takes `content`.
+        let mut inputs = ["input", "content"]
+            .into_iter()
+            .filter_map(|name| fields.get(name));
+        if endpoint == Endpoint::Embeddings && inputs.any(|input| has_token_ids(input)) {
+            let message = format!(
+                "`input` has token ids, which may come from another model's tokeniser; send text \
+                 to {} instead. In LangChain, set check_embedding_ctx_length=False",
+                self.id
+            );
+            return Err(Refusal {
+                message,
+                param: Some("input".into()),
+            });
         }
 
         let body = serde_json::to_vec(&fields).map_err(invalid)?;
@@ -239,11 +253,22 @@ impl Model {
 
         let body = match body {
             Ok(body) => body,
-            Err(refusal) => {
-                call.send(Some(BAD_REQUEST), &error_body(&refusal, None))?;
-                return Ok(DoneRequest::new(Vec::new()));
-            }
+            Err(refusal) => return send_whole(call, BAD_REQUEST, &error_body(&refusal, None)),
         };
+
+        if let Some(refusal) = self.refusal_of_cut(endpoint, &body, call)? {
+            return send_whole(
+                call,
+                BAD_REQUEST,
+                &error_body(&refusal, Some(TOO_LONG_CODE)),
+            );
+        }
+        if endpoint == Endpoint::Embeddings
+            && self.is_ollama()
+            && let Some((head, answer)) = self.embed_whole(&body, call)?
+        {
+            return send_whole(call, head, &answer);
+        }
 
         let mut is_first = true;
         let mut sink = |head: Head, bytes: &[u8]| {
@@ -257,7 +282,7 @@ impl Model {
             {
                 Some(refusal) => call.send(
                     Some(BAD_REQUEST),
-                    &error_body(&refusal, Some("context_length_exceeded")),
+                    &error_body(&refusal, Some(TOO_LONG_CODE)),
                 ),
                 None => call.send(Some(head), bytes),
             }
@@ -338,6 +363,10 @@ impl Model {
         let body = self
             .body(endpoint, request.as_bytes(), overrides)
             .map_err(|it| FailRequest::permanent(it.message))?;
+        if let Some(refusal) = self.refusal_of_cut(endpoint, &body, call)? {
+            return Err(FailRequest::permanent(refusal.message));
+        }
+
         let mut text = Text::default();
         self.upstream
             .post(endpoint, &body, call, &mut |head, bytes| {
@@ -404,6 +433,15 @@ impl Model {
     }
 }
 
+/// Sends a complete answer that is not the server's own.
+fn send_whole(call: &dyn Call, head: Head, answer: &[u8]) -> Result<DoneRequest, FailRequest> {
+    let mut head = Some(head);
+    for bytes in answer.chunks(CHUNK_BYTES_MAX) {
+        call.send(head.take(), bytes)?;
+    }
+    Ok(DoneRequest::new(Vec::new()))
+}
+
 /// Returns whether the `input` of an embedding request is, or contains, a list of numbers.
 fn has_token_ids(input: &RawValue) -> bool {
     let is_id_or_list = |item: &Value| item.is_number() || item.is_array();
@@ -430,6 +468,11 @@ pub(crate) mod tests {
     /// Starts a server that answers each request with the status and the body that `answer` returns
     /// for its path.
     pub(crate) fn fake_server(answer: impl Fn(&str) -> (u16, Value) + Send + 'static) -> Address {
+        reading_server(move |path, _| answer(path))
+    }
+
+    /// Like [`fake_server`], but `answer` also gets the request's body.
+    fn reading_server(answer: impl Fn(&str, Value) -> (u16, Value) + Send + 'static) -> Address {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = Address::new(&listener.local_addr().unwrap().to_string(), None);
         #[allow(clippy::disallowed_methods, reason = "a thread of a test")]
@@ -447,7 +490,10 @@ pub(crate) mod tests {
                 let mut request =
                     vec![0; length.map_or(0, |digits| digits.parse::<usize>().unwrap())];
                 reader.read_exact(&mut request).unwrap();
-                let (status, body) = answer(head[0].split(' ').nth(1).unwrap());
+                let (status, body) = answer(
+                    head[0].split(' ').nth(1).unwrap(),
+                    serde_json::from_slice(&request).unwrap_or_default(),
+                );
                 let body = body.to_string();
                 let fields = format!(
                     "content-type: application/json\r\ncontent-length: {}",
@@ -488,6 +534,7 @@ pub(crate) mod tests {
             id: "own".to_owned(),
             kind: None,
             is_llama_cpp: true,
+            ollama: None,
             upstream,
         }
     }
@@ -559,6 +606,98 @@ pub(crate) mod tests {
                 .contains("needs a reranker")
         );
         assert!(!is_retryable(&model, "hello"));
+    }
+
+    #[test]
+    fn server_of_an_unknown_kind_gets_no_token_ids() {
+        let body = vanished().body(Endpoint::Embeddings, br#"{"input":[[1,2]]}"#, &[]);
+        assert!(body.unwrap_err().message.contains("token ids"));
+    }
+
+    /// Starts a stand-in for Ollama with a context of 100 words. Its template shows the last `shown`
+    /// messages. Only with `can_render` does it know `_debug_render_only`.
+    fn ollama(can_render: bool, shown: usize) -> Model {
+        let address = reading_server(move |path, request| {
+            if path == "/api/embed" && request["truncate"] == false {
+                return (
+                    400,
+                    json!({ "error": "the input length exceeds the context length" }),
+                );
+            }
+
+            let messages = request["messages"].as_array().into_iter().flatten();
+            let mut words = Vec::new();
+            for message in messages.rev().take(shown) {
+                let more = Vec::from_iter(message["content"].as_str().unwrap().split_whitespace());
+                if !words.is_empty() && words.len() + more.len() > 100 {
+                    break;
+                }
+                words.extend(more.into_iter().rev().take(100));
+            }
+            if can_render && request["_debug_render_only"] == true {
+                return (
+                    200,
+                    json!({ "_debug_info": { "rendered_template": words.join(" ") } }),
+                );
+            }
+            (
+                200,
+                json!({ "choices": [], "usage": { "prompt_tokens": words.len() } }),
+            )
+        });
+        Model {
+            is_llama_cpp: false,
+            ollama: Some(OllamaPlace::Local),
+            upstream: Upstream::new(address),
+            ..vanished()
+        }
+    }
+
+    fn status_of(model: &Model, endpoint: Endpoint, request: &Value) -> u16 {
+        let call = Patient::default();
+        let outcome = model.proxy(endpoint, request.to_string().as_bytes(), &call);
+        assert!(outcome.is_ok());
+        call.0.into_inner().unwrap()
+    }
+
+    #[test]
+    fn prompt_is_refused_exactly_if_ollama_would_cut_it() {
+        // By its length, each word would be taken for many tokens.
+        let text = |words: usize| format!("{} ", "a".repeat(50)).repeat(words);
+        let talk = |words: usize| {
+            json!([
+                { "role": "user", "content": text(words - 2) },
+                { "role": "assistant", "content": "Yes?" },
+                { "role": "user", "content": "Why?" },
+            ])
+        };
+        for model in [true, false].map(|can_render| ollama(can_render, usize::MAX)) {
+            for (words, expected) in [(99, 200), (101, 400)] {
+                for (endpoint, request) in [
+                    (
+                        Endpoint::Chat,
+                        json!({ "messages": talk(words), "stream": true }),
+                    ),
+                    (Endpoint::Messages, json!({ "messages": talk(words) })),
+                    (Endpoint::Responses, json!({ "input": text(words) })),
+                    (Endpoint::Completions, json!({ "prompt": text(words) })),
+                ] {
+                    assert_eq!(
+                        status_of(&model, endpoint, &request),
+                        expected,
+                        "{endpoint:?}"
+                    );
+                }
+            }
+            assert!(!is_retryable(&model, &text(101)));
+            assert_eq!(
+                status_of(&model, Endpoint::Embeddings, &json!({ "input": "a" })),
+                400
+            );
+        }
+
+        let request = json!({ "messages": talk(99) });
+        assert_eq!(status_of(&ollama(true, 1), Endpoint::Chat, &request), 200);
     }
 
     #[test]

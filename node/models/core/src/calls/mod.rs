@@ -9,6 +9,7 @@
 //! - [`Outages`] decides whether a call waits for a model that has no server.
 //! - [`Payload`] reads the JSON of an answer, and [`Completion`] assembles its text.
 //! - [`Prompt`] measures a request, and [`Meter`] counts the tokens in its answer.
+//! - [`ChatPrompt`] converts a request, so that Ollama reveals whether it would cut it.
 //! - [`Upload`] receives a large request in pieces.
 //! - [`Outbox`] holds an answer on its host until the requester may read it.
 //! - [`Tab`] is what a requester owes a host. The requester pays it in the background, so no token
@@ -24,6 +25,7 @@ mod info;
 mod kind;
 mod meter;
 mod name;
+mod ollama;
 mod outages;
 mod outbox;
 pub(crate) mod payload;
@@ -45,6 +47,7 @@ pub use name::{
     AUTO, COUNCIL, MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of, candidate_name,
     is_candidate, is_virtual, virtual_model,
 };
+pub use ollama::{ChatPrompt, embedding_list};
 pub use outages::{Outages, RESTART_WAIT_MS};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};
 pub use payload::{ChoiceUpdate, Ending, Payload};
