@@ -50,7 +50,7 @@ class Bundle:
         self._compiled: dict[bytes, set[types.CodeType]] = {}
         # The worker gets a package of its own, because importing the whole SDK would slow down every call.
         self._packages = {"__main__.py": MAIN.encode()}
-        for name in ("_worker.py", "_data.py", "_state.py", "_trace.py"):
+        for name in ("_worker.py", "_data.py", "_draws.py", "_main.py", "_state.py", "_trace.py"):
             self._packages[f"mesh30k_worker/{name}"] = Path(__file__).with_name(name).read_bytes()
         # The caller's own files, by the directory from which they are imported and by their path in it.
         self._sources: dict[str, dict[str, bytes]] = {}
@@ -76,6 +76,11 @@ class Bundle:
                     self._specs[name] = members.get("__spec__")
             self._seen.add(name)
         return self._version
+
+    def add_script(self, file: str, module: str | None, source: bytes) -> None:
+        """`module` is the script's name if Python has started it with `-m`."""
+        directory = import_root(module, file) if module else os.path.dirname(file)
+        self._sources.setdefault(directory, {})[os.path.relpath(file, directory)] = source
 
     def import_path(self, root: str) -> list[str]:
         """Returns the directories from which a job at `root` imports the caller's modules, in the order of `sys.path`."""

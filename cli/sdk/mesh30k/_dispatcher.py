@@ -34,6 +34,13 @@ LINGER_SECONDS_MAX = 1.0
 POLL_MS = 1_000
 
 
+class Repeat(Exception):
+    """A reader raises this if its job has not started, and needs another program. `amend` maps the old one to that."""
+
+    def __init__(self, amend: Callable[[Json], Json]) -> None:
+        self.amend = amend
+
+
 class PendingFuture(Future[Any]):
     """A future that is never in the state `running`."""
 
@@ -52,6 +59,8 @@ class PendingFuture(Future[Any]):
             return
         try:
             value = compute()
+        except Repeat:
+            raise
         except BaseException as error:
             self.fail(error)
         else:
@@ -138,6 +147,15 @@ class Dispatcher:
                 threading.Thread(target=self._collect, name="mesh30k-collect", daemon=True).start()
                 self._is_collecting = True
                 atexit.register(self._abort_at_exit)
+
+    def _complete(self, batch: Batch, part: Part, read: Callable[[], object]) -> None:
+        try:
+            part.future.complete(read)
+        except Repeat as repeat:
+            try:
+                self._enqueue(batch.label, repeat.amend(batch.program), part)
+            except Exception as error:
+                part.future.fail(error)
 
     def _pack(self, batch: Batch) -> list[Part]:
         """Returns the parts that the node gets for the jobs of a batch. A subclass may combine jobs."""
@@ -282,7 +300,7 @@ class Dispatcher:
             except (Refused, OSError) as error:
                 part.future.fail(JobFailed(f"cannot read the output of {origin}: {error}"))
                 return False
-            part.future.complete(lambda: part.read(Output(archive, row["result"]["exit"], origin, batch.id)))
+            self._complete(batch, part, lambda: part.read(Output(archive, row["result"]["exit"], origin, batch.id)))
         return True
 
     def _acknowledge(self, batch: Batch, indexes: list[int]) -> None:

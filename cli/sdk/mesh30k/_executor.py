@@ -13,21 +13,25 @@ import re
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from types import TracebackType
 from typing import Any, TypeVar
 
 from ._bundle import Bundle
 from ._client import PYTHON_VERSION, Client, Json, log
 from ._data import NotData, ScalarUnpickler, rebuild
-from ._dispatcher import PendingFuture
-from ._environment import Source, editable_packages, prepare_environment
+from ._dispatcher import PendingFuture, Repeat
+from ._environment import Source, editable_packages, own_packages, prepare_environment
+from ._globals import Fingerprints, Globals
 from ._inputs import Inputs, widen
+from ._main import is_imported_by_host
 from ._mounts import Uploader, working_dir
-from ._output import HostMismatch, JobFailed, Output, Section, UnsafeResult, for_terminal, print_section
+from ._output import HostMismatch, JobFailed, Output, RepeatedNumbers, Section, UnsafeResult, for_terminal, print_section
 from ._pickling import pickle_call
+from ._script import Script, current_script
 from ._sharing import CALL_BYTES_MAX, Record, SharingDispatcher
 from ._state import is_below
-from ._view import View, explain, inherited_variables
+from ._view import SEED_ADVICE, View, explain, inherited_variables
 from ._worker import OUTCOME_FILE, WORKER_DIR
 
 T = TypeVar("T")
@@ -41,13 +45,16 @@ DECLINED_HINT = (
 WARNINGS_REMEMBERED_MAX = 10_000
 GENERATOR_STATES_MAX = 100_000
 REPEATED_GENERATOR = (
-    "it started with the same state of a {} as another call, so both may draw the same random numbers;"
-    " create or seed the generator in the call, with a seed from its arguments"
+    "it drew from a random generator ({}) that starts with the same state in another call's process;"
+    f" {SEED_ADVICE}, and do not seed it elsewhere"
 )
+SCRIPT_ADVICE = "the host runs the top of your script, so move what calls do not need under its `__main__` guard"
 MODULE_ADVICE = "install its package in your virtual environment, or name it in environment= or mounts="
 VARIABLE_ADVICE = "pass it in env= or secrets="
 # As in a pool of forked processes, all calls hash a string alike, and so iterate over a set in the same order.
 HASH_SEED = str(int.from_bytes(os.urandom(4), "little"))
+# Calls of different executors must not draw the same random numbers either.
+CALL_NUMBERS = itertools.count()
 
 
 class RemoteTraceback(Exception):
@@ -56,6 +63,8 @@ class RemoteTraceback(Exception):
 
 class Executor(concurrent.futures.Executor):
     """Runs functions on the machines of a mesh, in confined processes. Short calls may share a process.
+
+    Under an `if __name__ == "__main__":` guard, each process first imports the main script, as with "spawn".
 
     The first five arguments are those of `ProcessPoolExecutor`.
 
@@ -109,6 +118,10 @@ class Executor(concurrent.futures.Executor):
         share_interpreters: bool = True,
         strict: bool = True,
     ) -> None:
+        # A script may create its executor above the guard.
+        self._is_inert = is_imported_by_host()
+        if self._is_inert:
+            return
         try:
             importlib.import_module("cloudpickle")
         except ModuleNotFoundError as error:
@@ -135,7 +148,11 @@ class Executor(concurrent.futures.Executor):
         self._trusts_hosts = trust_hosts
         self._is_strict = strict
         self._warnings: set[str] = set()
-        self._generator_states: set[int] = set()
+        # The process that has first drawn from each initial state.
+        self._generator_owners: dict[int, object] = {}
+        self._is_sequential = max_workers == 1
+        # Whoever names other packages expects other versions.
+        self._checks_versions = environment is None or (environment != "none" and environment == own_packages())
         # A shared call may start twice. With a network, that could repeat an effect outside its sandbox.
         self._shares_interpreters = share_interpreters and not allow_network
         self._client = Client()
@@ -145,6 +162,7 @@ class Executor(concurrent.futures.Executor):
         )
         self._uploader = Uploader(self._client)
         self._inputs = Inputs(self._uploader, mounts)
+        self._globals = Globals(self._uploader, partial(self._refuse, "a call"), has_gpus=bool(gpus or gpu_memory))
         self._data = [data_set(text) for text in data]
         replaced = [place for place, source in self._inputs.places if place != source]
         self._view = View(file_advice, VARIABLE_ADVICE, replaced + [path for _, path in self._data])
@@ -165,30 +183,43 @@ class Executor(concurrent.futures.Executor):
 
         self._bundle = Bundle(editable_packages(packages["editable"]))
         self._bundle_lock = threading.Lock()
-        # The version of the bundle and the current directory, for which `_layout` is valid.
-        self._layout_key: tuple[int, str] | None = None
+        # The version of the bundle, the current directory and the script, for which `_layout` is valid.
+        self._layout_key: tuple[int, str, Script | None] | None = None
         self._layout: Json = {}
         self._initializer: list[Json] = []
+        self._initializer_globals: Fingerprints = {}
+        # This also finds the script for threads that submit calls after its last line.
+        script = current_script(is_submitting=False)
         if initializer is not None:
             self._bundle.add_imported_modules()
-            pickled = pickle_call((initializer, tuple(initargs), {}), self._bundle, shares_globals=True)
+            call: object = (initializer, tuple(initargs), {})
+            pickled, self._initializer_globals = pickle_call(call, self._bundle, script, None, shares_globals=True)
             self._initializer = [self._uploader.mount(f"/{WORKER_DIR}", {"initializer": pickled})]
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
         """Copies the call and queues it. Its future can be cancelled until it has an outcome."""
+        if self._is_inert:
+            raise RuntimeError("cannot submit calls on a host; move this under the script's `__main__` guard")
         self._dispatcher.check_open()
-        program = self._current_program()
+        script = current_script(is_submitting=True)
+        program = self._current_program(script)
+        number = None if self._is_sequential else next(CALL_NUMBERS)
         try:
-            call = pickle_call((fn, args, kwargs), self._bundle, shares_globals=bool(self._initializer))
+            call, expected = pickle_call((fn, args, kwargs), self._bundle, script, number, shares_globals=bool(self._initializer))
+            expected = {**self._initializer_globals, **expected}
+            amended = {**program, "mounts": program["mounts"] + self._globals.mounts(expected)}
         except Exception as error:
             future = PendingFuture()
             future.fail(error)
             return future
+
         name = getattr(fn, "__name__", type(fn).__name__)
         label = f"python {name}"
+        read_outcome = partial(self._read_outcome, program, expected)
+        read = partial(self._read, read_outcome)
         if self._shares_interpreters and len(call) <= CALL_BYTES_MAX:
-            return self._dispatcher.submit_call(label, program, name, call, self._read, self._read_shared)
-        return self._dispatcher.submit(label, program, {"name": name, "stdin": self._client.upload(call)}, self._read)
+            return self._dispatcher.submit_call(label, amended, name, call, read, partial(self._read_shared, read_outcome))
+        return self._dispatcher.submit(label, amended, {"name": name, "stdin": self._client.upload(call)}, read)
 
     def map(
         self,
@@ -216,25 +247,28 @@ class Executor(concurrent.futures.Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Accepts no more calls. `cancel_futures` also stops the calls that have started."""
-        self._dispatcher.shutdown(wait=wait, cancel=cancel_futures)
+        if not self._is_inert:
+            self._dispatcher.shutdown(wait=wait, cancel=cancel_futures)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.shutdown(cancel_futures=isinstance(error, KeyboardInterrupt))
 
-    def _current_program(self) -> Json:
+    def _current_program(self, script: Script | None) -> Json:
         with self._bundle_lock:
-            key = (self._bundle.add_imported_modules(), os.getcwd())
+            key = (self._bundle.add_imported_modules(), os.getcwd(), script)
             if key != self._layout_key:
-                self._layout = self._lay_out(key[1])
+                self._layout = self._lay_out(key[1], script)
                 self._layout_key = key
 
             [inputs, *code] = self._layout["mounts"]
             return {**self._program, **self._layout, "mounts": [{**self._inputs.current(), **inputs}, *code]}
 
-    def _lay_out(self, current: str) -> Json:
+    def _lay_out(self, current: str, script: Script | None) -> Json:
         """Returns the fields of the program that give a job the caller's paths. The first mount lacks its tree."""
+        if script is not None:
+            self._bundle.add_script(script.file, script.module, script.source)
         inputs = self._inputs.directory if self._inputs.places or self._data else current
         root = widen(current, [inputs, *self._bundle.import_path(current)])
         if not is_below(inputs, root):
@@ -247,6 +281,7 @@ class Executor(concurrent.futures.Executor):
             "current": current,
             "home": os.path.expanduser("~"),
             "import_path": self._bundle.import_path(root),
+            "script": script and script.describe(),
         }
         own_files = {f"{WORKER_DIR}/bundle.zip": bundle, f"{WORKER_DIR}/settings": pickle.dumps(settings)}
         return {
@@ -259,26 +294,30 @@ class Executor(concurrent.futures.Executor):
             ],
         }
 
-    def _read(self, output: Output) -> object:
+    def _read(self, read_outcome: Callable[[str, Section], object], output: Output) -> object:
         print_streams(output.stdout, output.stderr)
         if failure := output.failure("memory=", "time="):
             raise failure
         if OUTCOME_FILE not in output.files:
             raise JobFailed(f"{output.origin} exited before the function returned")
-        return self._read_outcome(output.origin, output.files[OUTCOME_FILE])
+        return read_outcome(output.origin, output.files[OUTCOME_FILE])
 
-    def _read_shared(self, origin: str, record: Record) -> object:
+    def _read_shared(self, read_outcome: Callable[[str, Section], object], origin: str, record: Record) -> object:
         print_streams(record.stdout, record.stderr)
-        return self._read_outcome(origin, record.outcome)
+        return read_outcome(origin, record.outcome)
 
-    def _read_outcome(self, origin: str, section: Section) -> object:
+    def _read_outcome(self, program: Json, expected: Fingerprints, origin: str, section: Section) -> object:
+        """`program` lacks the values of globals, and `expected` has their fingerprints."""
         self._inputs.expire()
         remote_traceback = None
         try:
             outcome = ScalarUnpickler(io.BytesIO(section.read())).load()
             if "traceback" in outcome:
                 remote_traceback = RemoteTraceback(for_terminal(f"in {origin}\n{outcome['traceback']}".rstrip()))
-            self._compare(origin, rebuild(outcome.get("report"), ()) or [], remote_traceback)
+            is_alike = self._compare(origin, outcome, remote_traceback)
+            if "globals" in outcome:
+                self._globals.add([key for key in rebuild(outcome["globals"], ()) if key in expected], may_leave=is_alike)
+                raise Repeat(partial(self._add_globals, origin, program, expected))
             if "initializer" in outcome:
                 raise JobFailed(f"the initializer failed before {origin}") from remote_traceback
             value = self._decode(outcome)
@@ -295,25 +334,47 @@ class Executor(concurrent.futures.Executor):
             value.msg = f"{value} on the host; {MODULE_ADVICE}"
         raise value from remote_traceback
 
-    def _compare(self, origin: str, report: list[Any], cause: RemoteTraceback | None) -> None:
-        if cause is not None:
-            # The call's own exception says more than these.
-            report = [entry for entry in report if entry[0] not in ("written", "module")]
-        differences = self._view.differences(report)
+    def _add_globals(self, origin: str, program: Json, expected: Fingerprints, previous: Json) -> Json:
+        amended = {**program, "mounts": program["mounts"] + self._globals.mounts(expected)}
+        # A host could otherwise cause an endless loop.
+        if amended == previous:
+            raise JobFailed(f"{origin} asks for globals that it already has")
+        return amended
+
+    def _compare(self, origin: str, outcome: Json, cause: RemoteTraceback | None) -> bool:
+        """Returns whether the call ran as it would here. Raises if not, unless `strict` is false."""
+        differences = self._view.differences(rebuild(outcome.get("script_report"), ()) or [])
+        if "script" in outcome:
+            reasons = differences or [f"importing the script failed with {str(cause).splitlines()[-1]}"]
+            raise HostMismatch(explain(origin, [*reasons, SCRIPT_ADVICE])) from cause
+        if differences:
+            differences.append(SCRIPT_ADVICE)
+
+        # The call's own exception says more than the first two.
+        skipped = ([] if cause is None else ["written", "module"]) + ([] if self._checks_versions else ["version"])
+        report = [entry for entry in rebuild(outcome.get("report"), ()) or [] if entry[0] not in skipped]
+        differences += self._view.differences(report)
+        self._refuse(origin, differences, cause)
+        self._refuse(origin, self._repeated_generators(report), cause, RepeatedNumbers)
+        return not differences
+
+    def _refuse(
+        self, origin: str, differences: list[str], cause: RemoteTraceback | None = None, kind: type[HostMismatch] = HostMismatch
+    ) -> None:
         if differences and self._is_strict:
-            raise HostMismatch(f"{explain(origin, differences)}\nIf that does not matter, set strict=False.") from cause
-        differences += self._view.warnings(report) + self._repeated_generators(report)
+            raise kind(f"{explain(origin, differences)}\nIf that does not matter, set strict=False.") from cause
         if news := [difference for difference in differences if difference not in self._warnings]:
             self._warnings.update(news[: max(0, WARNINGS_REMEMBERED_MAX - len(self._warnings))])
             log.warning("mesh30k: %s", explain(origin, news))
 
     def _repeated_generators(self, report: list[Any]) -> list[str]:
-        """Returns a warning if the call has drawn from a generator in the same state as an earlier call."""
-        states = {details: name for kind, name, details in report if kind == "generator"}
-        repeated = [name for state, name in states.items() if hash(state) in self._generator_states]
-        if len(self._generator_states) < GENERATOR_STATES_MAX:
-            self._generator_states.update(map(hash, states))
-        return [REPEATED_GENERATOR.format(name) for name in repeated[:1]]
+        differences = []
+        for name, (state, process) in ((name, details) for kind, name, details in report if kind == "generator"):
+            has_room = len(self._generator_owners) < GENERATOR_STATES_MAX
+            find_owner = self._generator_owners.setdefault if has_room else self._generator_owners.get
+            if find_owner(hash(state), hash(process)) != hash(process):
+                differences.append(REPEATED_GENERATOR.format(name))
+        return differences[:1]
 
     def _decode(self, outcome: Json) -> Any:
         if "data" in outcome:

@@ -69,10 +69,7 @@ class Uploader:
 
 def working_dir(path: str) -> str | None:
     """Returns `path` if a job can ask for it as its working directory."""
-    if path != "/" and "\\" not in path and path.isprintable():
-        return path
-    log.warning("mesh30k: a job's directory cannot be %r, so only relative paths mean the same there as here", path)
-    return None
+    return path if path != "/" and "\\" not in path and path.isprintable() else None
 
 
 def file_version(status: os.stat_result) -> tuple[int, ...]:

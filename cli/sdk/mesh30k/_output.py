@@ -44,6 +44,10 @@ class HostMismatch(JobFailed):
     """A job missed something that the caller has, or had an effect that does not reach the caller."""
 
 
+class RepeatedNumbers(HostMismatch):
+    """A call has drawn the same random numbers as an earlier one."""
+
+
 class UnsafeResult(JobFailed):
     """A function returned an object that only `trust_hosts=True` can bring back."""
 

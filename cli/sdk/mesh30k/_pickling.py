@@ -3,13 +3,17 @@
 # A pickle only names the functions and classes of a module, and copies memory and random generators that local processes
 # would share. So a second pickle follows, with the fingerprints of the globals that the call can reach, its shared
 # arrays and its generators.
+#
+# The functions of `__main__` travel by value. If the host imports that script, they join its globals there (_main.py).
 
 from __future__ import annotations
 
 import functools
 import importlib
 import io
+import logging
 import mmap
+import operator
 import random
 import sys
 import types
@@ -17,9 +21,12 @@ from contextlib import suppress
 from typing import Any
 
 from ._bundle import Bundle
+from ._main import HOST_MODULE
 from ._output import HostMismatch
+from ._script import Script
 from ._state import (
     DEFAULT_GENERATORS,
+    Global,
     attributes,
     default_generators,
     fingerprint,
@@ -30,38 +37,84 @@ from ._state import (
     summarize,
 )
 
+CACHE_WRAPPER = type(functools.cache(int))
 
-def pickle_call(call: object, bundle: Bundle, *, shares_globals: bool) -> bytes:
-    """A function that is pickled by value has a copy of its globals. With `shares_globals`, a process keeps that copy.
 
+def pickle_call(
+    call: object, bundle: Bundle, script: Script | None, number: int | None, *, shares_globals: bool
+) -> tuple[bytes, dict[Global, tuple[int, int]]]:
+    """Returns the pickle, and the fingerprints in it. `number` selects the call's random numbers (_draws.py).
+
+    A function that is pickled by value has a copy of its globals. With `shares_globals`, a process keeps that copy.
     Raises HostMismatch if the call cannot work on another machine.
     """
-    reach = Reach(bundle, call)
+    try:
+        return dump_call(call, bundle, script, number, shares_globals)
+    except HostMismatch:
+        raise
+    except Exception:
+        if script is None or not (names := unpicklable_globals(script)):
+            raise
+        script.unpicklable |= names
+    return dump_call(call, bundle, script, number, shares_globals)
+
+
+def dump_call(
+    call: object, bundle: Bundle, script: Script | None, number: int | None, shares_globals: bool
+) -> tuple[bytes, dict[Global, tuple[int, int]]]:
+    reach = Reach(bundle, call, script, shares_globals)
     content = io.BytesIO()
-    pickler = pickler_class()(content)
+    pickler = pickler_class(bool(script and script.unpicklable))(content)
     pickler.reduce = reach.reduce
-    reach.globals_ref = pickler.globals_ref if shares_globals else None
+    pickler.refer = reach.refer
+    reach.globals_ref = pickler.globals_ref
+    reach.reduce_by_value = functools.partial(sys.modules["cloudpickle"].Pickler.reducer_override, pickler)
     try:
         pickler.dump(call)
+        pickler.dump(reach.script_globals())
         reach.complete()
-        # One pickler writes both, so the host gets the very objects that are in the call.
-        pickler.dump((reach.fingerprints, reach.versions, reach.shared, reach.generators))
+        # One pickler writes them all, so the host gets the very objects that are in the call.
+        pickler.dump((reach.fingerprints, reach.versions, reach.shared, reach.generators, number))
+        return content.getvalue(), reach.fingerprints
     finally:
         # It is part of reference cycles, and would keep the arguments alive until the next garbage collection.
         vars(reach).clear()
         pickler.clear_memo()
-    return content.getvalue()
+
+
+def unpicklable_globals(script: Script) -> set[str]:
+    """Returns the globals for which the host's own must do, such as a lock or a database connection."""
+    ids = {id(value) for value in script.namespace.copy().values() if type(value) is not int}
+    names = set()
+    for name, root in script.imported_globals().items():
+        # The caller would not get what a call writes to the host's own file or queue.
+        if isinstance(root, io.IOBase) or type(root).__module__.startswith("multiprocessing."):
+            continue
+        pickler = pickler_class(True)(io.BytesIO(), buffer_callback=lambda _: None)
+        pickler.reduce = lambda _: None
+        pickler.refer = lambda value, root=root: 0 if value is not root and id(value) in ids else None
+        try:
+            pickler.dump(root)
+        except Exception:
+            names.add(name)
+    return names
 
 
 @functools.cache
-def pickler_class() -> Any:
-    """Returns a pickler whose attribute `reduce` sees each object before cloudpickle does."""
+def pickler_class(has_references: bool = False) -> Any:
+    """Returns a pickler whose attribute `reduce` sees each object before cloudpickle does.
+
+    With `has_references`, its attribute `refer` gives persistent ids. That also works for a `dict`, but is slow.
+    """
     base = importlib.import_module("cloudpickle").Pickler
 
     def reducer_override(pickler: Any, value: object) -> Any:
         return pickler.reduce(value) or base.reducer_override(pickler, value)
 
-    return type("Pickler", (base,), {"reducer_override": reducer_override})
+    methods: dict[str, Any] = {"reducer_override": reducer_override}
+    if has_references:
+        methods["persistent_id"] = lambda pickler, value: pickler.refer(value)
+    return type("Pickler", (base,), methods)
 
 
 class Reduced:
@@ -74,11 +127,16 @@ class Reduced:
         return self._reduction
 
 
+def on_host(function: str, *args: Any) -> tuple[Any, tuple[Any, ...]]:
+    """Returns the reduction that calls a function of _main.py, whose package has another name on the host."""
+    return operator.methodcaller(function, *args), (Reduced(importlib.import_module, HOST_MODULE),)
+
+
 def shared_globals(namespace: dict[str, Any]) -> Reduced:
-    """Stands for the copy of a module's globals in the worker's `namespaces` (_worker.py)."""
+    """Stands for the host's copy of a module's globals."""
     initial = {name: namespace[name] for name in ("__name__", "__package__", "__path__", "__file__") if name in namespace}
-    namespaces = Reduced(getattr, sys.modules["__main__"], "namespaces")
-    return Reduced(dict.setdefault, namespaces, (id(namespace), initial.get("__name__")), initial)
+    function, args = on_host("namespace", id(namespace), initial)
+    return Reduced(function, *args)
 
 
 def generators_in_arguments(call: object) -> set[int]:
@@ -115,13 +173,18 @@ def is_shared_array(value: Any) -> bool:
 class Reach:
     """The globals and class attributes that a call can reach: those whose names occur in its code."""
 
-    def __init__(self, bundle: Bundle, call: object) -> None:
-        self.fingerprints: dict[tuple[str, str], tuple[int, int]] = {}
+    def __init__(self, bundle: Bundle, call: object, script: Script | None, shares_globals: bool) -> None:
+        self.fingerprints: dict[Global, tuple[int, int]] = {}
         self.versions: dict[str, str] = {}
         self.shared: list[Any] = []
-        self.generators: list[Any] = []
-        #: cloudpickle's copies of globals by the id of their original, if calls share them.
-        self.globals_ref: dict[int, Any] | None = None
+        self.generators: list[tuple[Any, bool]] = []
+        #: cloudpickle's copies of globals by the id of their original, and its reducer.
+        self.globals_ref: dict[int, Any] = {}
+        self.reduce_by_value: Any = None
+        self._script = script
+        self._shares_globals = shares_globals
+        # The script's objects that the host does not get by value.
+        self._referenced: dict[int, Any] = {}
         self._bundle = bundle
         self._call = call
         self._generator_classes = generator_classes()
@@ -139,11 +202,73 @@ class Reach:
         if issubclass(kind, getattr(sys.modules.get("multiprocessing.managers"), "BaseProxy", ())):
             raise HostMismatch(f"hosts cannot reach the manager of a {kind.__name__}; return the values instead")
 
-        if kind is types.FunctionType and self.globals_ref is not None:
+        if kind is types.FunctionType and (self._shares_globals or self._is_from_script(value)):
             self.globals_ref.setdefault(id(value.__globals__), shared_globals(value.__globals__))
         if is_shared_array(value):
             self.shared.append(value)
         self.add(value)
+        return self._reduce_in_script(value) if self._script else None
+
+    def refer(self, value: Any) -> Any:
+        """Returns the arguments of `own_global` (_main.py) for a global that cannot be pickled."""
+        if id(value) not in self._unpicklable:
+            return None
+        self._referenced[id(value)] = value
+        return self._unpicklable[id(value)], type(value).__name__, fingerprint(summarize(value))
+
+    def script_globals(self) -> list[Any]:
+        """Returns the globals that the script's functions use, for those of them that the pickle only names."""
+        if self._script is None:
+            return []
+        namespace = self._script.namespace
+        names: set[str] = set()
+        pending = list(self._referenced.values())
+        visited = {}
+        while pending:
+            value = pending.pop()
+            if id(value) in visited:
+                continue
+            visited[id(value)] = value
+            if isinstance(value, types.FunctionType):
+                pending.append(getattr(value, "__wrapped__", None))
+                if self._is_from_script(value):
+                    self.add(value)
+                    used = {name for code in nested_code(value.__code__) for name in code.co_names} & namespace.keys()
+                    names |= used
+                    # Pickling the others may name further functions.
+                    summarize([namespace[name] for name in used], pending.append)
+            elif isinstance(value, type) and value.__module__ == "__main__":
+                summarize([value.__bases__, list(vars(value).values())], pending.append)
+            elif not isinstance(value, (type, types.ModuleType)):
+                pending.append(type(value))
+                summarize(value, pending.append)
+        return [Reduced(dict.update, shared_globals(namespace), {name: namespace[name] for name in sorted(names)})] if names else []
+
+    def _is_from_script(self, function: types.FunctionType) -> bool:
+        return self._script is not None and function.__globals__ is self._script.namespace
+
+    @functools.cached_property
+    def _imported(self) -> dict[int, str]:
+        """The names of the globals that the host's import of the script creates too, by the ids of their values."""
+        return {id(value): name for name, value in self._script.imported_globals().items()} if self._script else {}
+
+    @functools.cached_property
+    def _unpicklable(self) -> dict[int, str]:
+        names = self._script.unpicklable if self._script else ()
+        return {key: name for key, name in self._imported.items() if name in names}
+
+    def _reduce_in_script(self, value: Any) -> Any:
+        if isinstance(value, type) and value.__module__ == "__main__" and id(value) in self._imported:
+            create, args, (members, slots), *rest = self.reduce_by_value(value)
+            # With its own module's name, the host pickles the class by name in a result.
+            members = {name: member for name, member in members.items() if name != "__module__"}
+            return *on_host("own_class", self._imported[id(value)], create, args), (members, slots), *rest
+        # A logger's name may be `__name__`, which differs on the host.
+        if isinstance(value, logging.Logger) and id(value) in self._imported:
+            return on_host("own_global", self._imported[id(value)], type(value).__name__)
+        # A wrapper from `functools.cache` is always pickled by name.
+        if type(value) is CACHE_WRAPPER and value.__module__ == "__main__":
+            self._referenced[id(value)] = value
         return None
 
     def _reduce_generator(self, generator: Any) -> Any:
@@ -156,9 +281,16 @@ class Reach:
         if module is not None and not is_argument:
             return getattr, (sys.modules[module], DEFAULT_GENERATORS[module])
 
+        # As with "spawn", each process has its own of the script's generators. A `SeedSequence` is only a seed.
+        name = self._imported.get(id(generator))
+        is_own = self._script and name and name not in self._script.used_under_guard and not hasattr(generator, "entropy")
+        if is_own and not is_argument:
+            return on_host("own_global", name, type(generator).__name__)
+
         # The same generator as an argument of several calls is a way to give them common random numbers.
+        # A library's generator is there by accident, as in `submit(random.random)`.
         if module is not None or not is_argument:
-            self.generators.append(generator)
+            self.generators.append((generator, not is_argument))
         return None
 
     @functools.cached_property

@@ -9,11 +9,14 @@
 from __future__ import annotations
 
 import math
+import os
 import pickle
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -29,6 +32,9 @@ CALL_BYTES_MAX = 64 << 10
 ALONE_CALLS_MAX = 8
 # The number of parts for calls of unknown duration.
 TRIAL_PARTS = 4
+# The futures of all executors. A dispatcher keeps one alive until it has an outcome.
+FUTURES: weakref.WeakSet[Future[Any]] = weakref.WeakSet()
+FUTURES_LOCK = threading.Lock()
 
 
 @dataclass(frozen=True)
@@ -66,6 +72,12 @@ class SharingDispatcher(Dispatcher):
     ) -> Future[Any]:
         """Queues a call that is safe to start twice. The future gets what one of the readers returns or raises."""
         return self._accept(label, program, Call({"name": name}, read, PendingFuture(), pickled, read_shared))
+
+    def _accept(self, label: str, program: Json, part: Part) -> Future[Any]:
+        future = super()._accept(label, program, part)
+        with FUTURES_LOCK:
+            FUTURES.add(future)
+        return future
 
     def _pack(self, batch: Batch) -> list[Part]:
         parts = []
@@ -107,7 +119,7 @@ class SharingDispatcher(Dispatcher):
                 # A worker always starts its first call. Believing otherwise would let a host cause an endless loop.
                 was_interrupted = finished == 0
                 break
-            call.future.complete(partial(call.read_shared, output.origin, record))
+            self._complete(batch, call, partial(call.read_shared, output.origin, record))
             finished += 1
         rest = calls[finished:]
         if not rest:
@@ -124,6 +136,22 @@ class SharingDispatcher(Dispatcher):
         parts += self._divide(batch, rest, size, earlier_rounds + 1)
         for part in parts:
             self._enqueue(batch.label, batch.program, part)
+
+
+def finish_calls() -> None:
+    """As with a process pool, a program waits for its calls when it ends, so that their output and callbacks are not lost."""
+    # Python sets this after an uncaught exception.
+    if FUTURES and not hasattr(sys, "last_value"):
+        with FUTURES_LOCK:
+            futures = list(FUTURES)
+        wait(futures)
+
+
+# `concurrent.futures` uses the same hook. In one of `atexit`, Python no longer starts threads.
+with suppress(RuntimeError):
+    getattr(threading, "_register_atexit")(finish_calls)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=FUTURES.clear)
 
 
 def trial_size(calls: int) -> int:

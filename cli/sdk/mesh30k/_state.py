@@ -35,6 +35,9 @@ GENERATOR_CLASSES = {
 }
 STANDARD_LIBRARY = os.path.dirname(os.__file__) + "/"
 
+#: A module, and the name of a global or of a class attribute in it.
+Global = tuple[str, str]
+
 
 def is_below(path: str, directory: str) -> bool:
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
@@ -50,6 +53,12 @@ def is_own_file(file: str) -> bool:
 def is_own_module(name: str) -> bool:
     file = getattr(sys.modules.get(name), "__dict__", {}).get("__file__")
     return isinstance(file, str) and file.endswith(".py") and is_own_file(file)
+
+
+def lookup(scope: object, dotted_name: str) -> Any:
+    for word in filter(None, dotted_name.split(".")):
+        scope = getattr(scope, "__dict__", {}).get(word)
+    return scope
 
 
 def nested_code(code: types.CodeType) -> Iterator[types.CodeType]:
@@ -130,6 +139,15 @@ def summarize(root: object, found: Callable[[Any], object] = id) -> str:
         return "an object"
 
     return text(root, 0)
+
+
+def summarize_generators(root: object, generators: list[Any]) -> str:
+    """Returns the summary, and appends the random generators in `root`, except for those of libraries."""
+    found = [root]
+    summary = summarize(root, found.append)
+    defaults = set(map(id, default_generators().values()))
+    generators += (item for item in found if issubclass(type(item), generator_classes()) and id(item) not in defaults)
+    return summary
 
 
 def attributes(value: object) -> dict[str, Any]:

@@ -15,6 +15,8 @@ from ._state import is_below
 from ._trace import visible_names
 
 DIFFERENCES_SHOWN_MAX = 10
+GLOBAL_ADVICE = "pass it as an argument, or compute it in the call"
+SEED_ADVICE = "create the generator in the call, with a seed from its arguments"
 # These change results without being read by the user's code, and are never secret.
 INHERITED_VARIABLES = ("TZ", "PYTHONHASHSEED", "PYTHONOPTIMIZE")
 
@@ -45,6 +47,12 @@ class View:
                 differences.append(f"the module {name} is missing there; name it in environment= or mounts=")
             elif kind == "shared":
                 differences.append(f"it changed its copy of a shared {name}; return the values instead")
+            elif kind == "captured generator":
+                differences.append(f"it drew from its copy of a random generator ({name}), as every call would; {SEED_ADVICE}")
+            elif kind == "global":
+                differences.append(f"{name} is {details} there, but has another value here; {GLOBAL_ADVICE}")
+            elif kind == "version":
+                differences.append(f"{name} is version {details[0]} there, and {details[1]} here; pin it in environment=")
             elif kind == "written":
                 differences.append(f"its change to {name} is lost; return the data, or write to $TMPDIR")
             elif kind == "moved" and os.path.exists(name):
@@ -53,18 +61,6 @@ class View:
                 for file in unseen(os.path.expanduser(name), details):
                     differences.append(f"{file} is missing there; {self.file_advice(file)}")
         return differences
-
-    def warnings(self, report: Iterable[Sequence[Any]]) -> list[str]:
-        """Returns the differences that rarely change a result."""
-        warnings = []
-        for kind, name, details in report:
-            if kind == "version":
-                warnings.append(f"{name} is version {details[0]} there, and {details[1]} here; pin it in environment=")
-            elif kind == "global":
-                warnings.append(f"{name} is {details} there, but has another value here; pass it as an argument")
-            elif kind == "variable at import":
-                warnings += self.differences([("variable", name, None)])
-        return warnings
 
 
 def unseen(path: str, names: Sequence[str] | None) -> list[str]:

@@ -19,15 +19,18 @@ import traceback
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
-from typing import IO, Any
+from typing import IO, Any, NamedTuple
 
+from . import _main
 from ._data import NotData, flatten
-from ._state import default_generators, generator_classes, generator_state, is_below, matches, shorten, summarize
+from ._draws import Draws, digest
+from ._state import Global, default_generators, is_below, lookup, matches, shorten, summarize_generators
 from ._trace import Trace, call
 
 # The job's directory has the caller's path. The worker removes this one from it, and adds the outcome at the end.
 WORKER_DIR = ".mesh30k-worker"
 OUTCOME_FILE = "mesh30k-outcome"
+GLOBALS_FILE = "globals"
 # The directory of the zip file that stands for the caller's `/`.
 MODULES_DIR = "modules"
 # The argument of a part whose stdin is a sequence of calls, each pickled a second time.
@@ -60,12 +63,16 @@ def main() -> None:
     os.rmdir(WORKER_DIR)
 
     path = os.path.abspath(OUTCOME_FILE)
-    runner = Runner(files.get("initializer"), **pickle.loads(files["settings"]))
+    # The user's code finds an empty stdin, as in a pool.
+    calls = open(os.dup(0), "rb")
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    values = pickle.loads(files[GLOBALS_FILE]) if GLOBALS_FILE in files else {}
+    runner = Runner(files.get("initializer"), values, **pickle.loads(files["settings"]))
     if is_shared:
-        watch(lambda announce: run_shared(announce, runner))
+        watch(lambda announce: run_shared(announce, runner, calls))
         return
 
-    outcome = runner.run(sys.stdin.buffer, lambda: None)
+    outcome = runner.run(calls, lambda: None)
     with open(path, "wb") as target:
         pickle.dump(outcome, target)
 
@@ -74,16 +81,47 @@ class InitializerFailed(Exception):
     """The cause is the initializer's exception."""
 
 
+class GlobalsDiffer(Exception):
+    """The argument lists the globals for which the call needs the caller's values (_globals.py)."""
+
+
+class Context(NamedTuple):
+    """What follows a call in its pickle (_pickling.py)."""
+
+    fingerprints: dict[Global, tuple[int, int]]
+    versions: dict[str, str]
+    shared: list[Any]
+    #: The generators that the pickle has copied, and whether each is captured.
+    generators: list[tuple[Any, bool]]
+    number: int | None
+
+
+class Unpickler(pickle.Unpickler):
+    def persistent_load(self, reference: Any) -> Any:
+        return _main.own_global(*reference)
+
+
 class Runner:
     """Runs calls (_pickling.py). Each outcome has a report of what may differ from a local call (_view.py).
 
     The paths are the caller's. `root` is the path that the job has asked for, and `home` is the caller's home directory.
+    `values` has the caller's pickled globals, or None for those that may differ.
     """
 
     def __init__(
-        self, initializer: bytes | None, is_trusted: bool, root: str, current: str, home: str, import_path: list[str]
+        self,
+        initializer: bytes | None,
+        values: dict[Global, bytes | None],
+        is_trusted: bool,
+        root: str,
+        current: str,
+        home: str,
+        import_path: list[str],
+        script: dict[str, Any] | None,
     ) -> None:
         self._initializer = initializer
+        self._values = values
+        self._unset_values = dict(values)
         self._is_trusted = is_trusted
         self._root = os.getcwd()
         self._current = self._on_host(current, root)
@@ -97,7 +135,18 @@ class Runner:
         # Importing a module must not count as a change of the directory.
         sys.dont_write_bytecode = True
 
-        self._trace = Trace(self._root, root, {zipped: ""})
+        # A script may open its own file, or change to its directory.
+        extracted = f"{os.environ['TMPDIR']}/.script"
+        self._script = script
+        if script is not None and is_below(script["file"], root):
+            script["file"] = self._on_host(script["file"], root)
+        elif script is not None:
+            script["file"] = extracted + script["file"]
+            os.makedirs(os.path.dirname(script["file"]), exist_ok=True)
+            with open(script["file"], "wb") as file:
+                file.write(script["source"])
+
+        self._trace = Trace(self._root, root, {zipped: "", extracted: ""})
         if root != home and is_below(root, home):
             link = os.path.expanduser(f"~/{os.path.relpath(root, home)}")
             with suppress(OSError):
@@ -105,23 +154,27 @@ class Runner:
                 os.symlink(self._root, link)
 
         # As they were before the first call that could change them.
-        self._globals: dict[tuple[str, str], str] = {}
-        # The globals of the functions that were pickled by value, and those among them that the initializer has used.
-        self._namespaces: dict[object, dict[str, Any]] = {}
-        vars(sys.modules["__main__"])["namespaces"] = self._namespaces
+        self._globals: dict[Global, str] = {}
+        # The globals of the functions that were pickled by value, as far as the initializer has used them.
         self._initialized: list[tuple[dict[str, Any], str]] = []
-        # What the initializer has seen concerns every call.
+        # What the script, the imports and the initializer have seen concerns every call.
+        self._script_outcome: dict[str, Any] = {}
         self._common_report: Report = []
-        # The random generators that no call has had yet.
-        self._new_generators: list[Any] = []
-        self._is_first_call = True
+        self._module_generators: list[Any] = []
+        self._draws = Draws()
         self._trace.install()
 
     def run(self, pickled: IO[bytes], loaded: Callable[[], object]) -> dict[str, Any]:
+        self._import_script()
+        if "traceback" in self._script_outcome:
+            return self._script_outcome
+
         report: Report = []
         try:
             self._initialize()
             outcome = encode(self._call(pickled, loaded, report), self._is_trusted)
+        except GlobalsDiffer as error:
+            outcome = {"globals": flatten(error.args[0])}
         except InitializerFailed:
             outcome = {"initializer": "failed", "traceback": traceback.format_exc()}
         except BaseException as error:
@@ -134,7 +187,7 @@ class Runner:
             # The host would return the file, which the caller does not read. No further call follows.
             with suppress(OSError):
                 os.remove(path)
-        return {**outcome, "report": flatten(self._common_report + report + self._trace.take())}
+        return {**self._script_outcome, **outcome, "report": flatten(self._common_report + report + self._trace.take())}
 
     def is_unchanged(self) -> bool:
         """Returns whether the working directory is as it was at first.
@@ -148,79 +201,119 @@ class Runner:
     def _on_host(self, path: str, root: str) -> str:
         return os.path.normpath(os.path.join(self._root, os.path.relpath(path, root)))
 
+    def _import_script(self) -> None:
+        script = self._script
+        if script is None:
+            return
+
+        self._script = None
+        try:
+            _main.import_script(**script)
+            os.chdir(self._current)
+        except BaseException:
+            self._script_outcome = {"script": "failed", "traceback": traceback.format_exc()}
+        # What the script writes is not lost, because the caller has run it too.
+        self._script_outcome["script_report"] = flatten([entry for entry in self._trace.take() if entry[0] != "written"])
+        self._inputs = self._files = list_files(self._root)
+
     def _initialize(self) -> None:
         if self._initializer is None:
             return
 
-        self._common_report = []
         try:
-            function, args, kwargs, _, _ = self._load(io.BytesIO(self._initializer), self._common_report)
+            snapshots = [snapshot()]
+            (function, args, kwargs), context = self._load(io.BytesIO(self._initializer))
+            snapshots.append(snapshot())
+            states = {module: digest(generator) for module, generator in default_generators().items()}
             call(function, args, kwargs)
+        except GlobalsDiffer:
+            raise
         except BaseException as error:
             raise InitializerFailed from error
         finally:
             self._common_report += self._trace.take()
         self._initializer = None
-        self._initialized = [(namespace, name) for namespace in self._namespaces.values() for name in namespace]
 
-    def _load(self, pickled: IO[bytes], report: Report) -> tuple[Any, Any, Any, dict[str, str], list[Any]]:
-        """Returns a call's function and arguments, the versions of its packages, and its shared arrays."""
+        self._initialized = [
+            (_main.namespaces[key], name)
+            for (key, name), value in snapshot().items()
+            if any((key, name) not in earlier or earlier[key, name] is not value for earlier in snapshots)
+        ]
+        self._draws.watch(generator for generator, _ in context.generators)
+        self._draws.watch(it for module, it in default_generators().items() if digest(it) != states.get(module))
+
+    def _load(self, pickled: IO[bytes]) -> tuple[Any, Context]:
+        """Returns a call's function and arguments, and its context."""
         # The pickle has the caller's values of these, which the initializer has not set.
         initialized = [(namespace, name, namespace[name]) for namespace, name in self._initialized if name in namespace]
-        unpickler = pickle.Unpickler(pickled)
-        function, args, kwargs = unpickler.load()
-        fingerprints, versions, shared, generators = unpickler.load()
-        for namespace, name, value in initialized:
-            namespace[name] = value
-        self._new_generators += generators
+        unpickler = Unpickler(pickled)
+        try:
+            loaded = unpickler.load()
+            # The second pickle sets globals of the script.
+            unpickler.load()
+            context = Context(*unpickler.load())
+        finally:
+            for namespace, name, value in initialized:
+                namespace[name] = value
 
-        for (module, name), expected in fingerprints.items():
-            summary = self._summarize_global(module, name)
-            if summary is not None and not matches(summary, expected, self._trace.directories):
-                report.append(("global", f"{module}.{name}", shorten(summary)))
-        # A module often reads variables that this call does not use. The fingerprints cover those that it does.
-        for kind, name, details in self._trace.take():
-            report.append(("variable at import" if kind == "variable" else kind, name, details))
-        return function, args, kwargs, versions, shared
+        self._set_values()
+        differing = []
+        for key, expected in context.fingerprints.items():
+            summary = self._summarize_global(key)
+            if summary is None or matches(summary, expected, self._trace.directories):
+                continue
+            if key not in self._values:
+                differing.append(key)
+            elif self._values[key] is not None:
+                # A pickle only names a function, whose default arguments may be what differs.
+                self._common_report.append(("global", ".".join(key), shorten(summary)))
+        # Later calls find the modules imported.
+        self._common_report = list({repr(entry): entry for entry in self._common_report + self._trace.take()}.values())
+        if differing:
+            raise GlobalsDiffer(differing)
+        return loaded, context
+
+    def _set_values(self) -> None:
+        while self._unset_values:
+            (module, name), pickled = self._unset_values.popitem()
+            if pickled is not None:
+                scope, _, attribute = name.rpartition(".")
+                setattr(lookup(importlib.import_module(module), scope), attribute, pickle.loads(pickled))
 
     def _call(self, pickled: IO[bytes], loaded: Callable[[], object], report: Report) -> object:
-        function, args, kwargs, versions, shared = self._load(pickled, report)
-        checksums = list(map(checksum, shared))
-        if self._is_first_call:
-            self._new_generators += default_generators().values()
-            self._is_first_call = False
-        generators = [(generator, generator_state(generator)) for generator in self._new_generators]
-        self._new_generators = []
+        (function, args, kwargs), context = self._load(pickled)
+        checksums = list(map(checksum, context.shared))
+        self._draws.watch([*self._module_generators, *_main.generators])
+        self._draws.start_call(context.number, context.generators)
 
         loaded()
-        value = call(function, args, kwargs)
+        try:
+            value = call(function, args, kwargs)
+        finally:
+            report += self._draws.end_call()
 
-        # The caller finds out whether other calls have drawn from the same state.
-        for generator, before in generators:
-            if generator_state(generator) != before:
-                report.append(("generator", type(generator).__name__, (zlib.crc32(before), zlib.adler32(before))))
-        for array, crc in zip(shared, checksums):
+        for array, crc in zip(context.shared, checksums):
             if checksum(array) != crc:
                 report.append(("shared", f"{type(array).__name__} of shape {tuple(array.shape)}", None))
-        for package, expected in versions.items():
+        for package, expected in context.versions.items():
             version = str(getattr(sys.modules.get(package), "__version__", expected))
             if version != expected:
                 report.append(("version", package, (version, str(expected))))
         return value
 
-    def _summarize_global(self, module: str, name: str) -> str | None:
-        if (module, name) not in self._globals:
+    def _summarize_global(self, key: Global) -> str | None:
+        if key not in self._globals:
             try:
-                value: object = importlib.import_module(module)
+                module = importlib.import_module(key[0])
             except ImportError:
                 # The call fails by itself if it needs the module.
                 return None
-            for word in name.split("."):
-                value = getattr(value, "__dict__", {}).get(word)
-            found: list[Any] = []
-            self._globals[module, name] = summarize(value, found.append)
-            self._new_generators += (item for item in found if issubclass(type(item), generator_classes()))
-        return self._globals[module, name]
+            self._globals[key] = summarize_generators(lookup(module, key[1]), self._module_generators)
+        return self._globals[key]
+
+
+def snapshot() -> dict[tuple[int, str], Any]:
+    return {(key, name): value for key, namespace in _main.namespaces.items() for name, value in namespace.items()}
 
 
 def checksum(array: Any) -> int:
@@ -263,10 +356,8 @@ class ImportAnnouncer:
             self._announce(PROGRESS)
 
 
-def run_shared(announce: Callable[[bytes], object], runner: Runner) -> None:
-    calls = open(os.dup(0), "rb")
+def run_shared(announce: Callable[[bytes], object], runner: Runner, calls: io.BufferedReader) -> None:
     records = open(os.dup(1), "wb")
-    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     streams = [capture(1), capture(2)]
     flush_c_streams = importlib.import_module("ctypes").CDLL(None).fflush
     pid = os.getpid()

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import atexit
 import json
-import logging
 import os
 import socket
 import subprocess
@@ -39,8 +38,6 @@ from ._state import is_below
 from ._worker import MODULES_DIR
 
 __all__ = ["Cluster"]
-
-log = logging.getLogger("mesh30k")
 
 SCHEDULER_PORT = 8786
 DASHBOARD_PORT = 8787
@@ -272,36 +269,29 @@ def memory_per_core(hosts: Sequence[str | int]) -> int:
 
 
 def cluster_config() -> dict[str, Any]:
-    """Returns the settings that differ from Dask's defaults, and warns of those that cannot be sent."""
-    left_out: list[str] = []
+    """Returns the settings that differ from Dask's defaults, without those that describe this machine."""
     # Dask also stores the variable itself as a setting.
     config = {key: value for key, value in dask.config.config.items() if key != "internal_inherit_config"}
-    changed = changed_settings(config, dask.config.merge(*dask.config.defaults), "", left_out)
-    if left_out:
-        log.warning(
-            "mesh30k: the cluster does not get these Dask settings, which describe this machine or are not JSON values: %s",
-            ", ".join(sorted(left_out)),
-        )
-    return changed
+    return changed_settings(config, dask.config.merge(*dask.config.defaults), "")
 
 
-def changed_settings(section: dict[str, Any], defaults: Any, prefix: str, left_out: list[str]) -> dict[str, Any]:
-    """Returns the part of `section` to send, and adds the names of its other changes to `left_out`."""
+def changed_settings(section: dict[str, Any], defaults: Any, prefix: str) -> dict[str, Any]:
     defaults = defaults if isinstance(defaults, dict) else {}
     changed = {}
     for key, value in section.items():
         name = f"{prefix}{key}"
         default_key = dask.config.canonical_name(key, defaults)
+        if name.replace("_", "-") in LOCAL_SETTINGS or (default_key in defaults and value is defaults[default_key]):
+            continue
         if isinstance(value, dict) and value and all(isinstance(inner, str) for inner in value):
-            if inner_changes := changed_settings(value, defaults.get(default_key), f"{name}.", left_out):
+            if inner_changes := changed_settings(value, defaults.get(default_key), f"{name}."):
                 changed[key] = inner_changes
         elif not survives_json(value):
-            left_out.append(name)
-        elif default_key in defaults and value == defaults[default_key]:
-            continue
-        elif any(f"{name}.".replace("_", "-").startswith(f"{local}.") for local in LOCAL_SETTINGS):
-            left_out.append(name)
-        else:
+            raise TypeError(
+                f"the workers cannot get the Dask setting {name}, because it is not a JSON value;"
+                " change its type, or set it after the cluster has started if only this program needs it"
+            )
+        elif default_key not in defaults or value != defaults[default_key]:
             changed[key] = value
     return changed
 

@@ -21,7 +21,7 @@ from ._client import log
 from ._dispatcher import PendingFuture
 from ._environment import own_packages
 from ._executor import Executor
-from ._output import HostMismatch, UnsafeResult
+from ._output import HostMismatch, RepeatedNumbers, UnsafeResult
 
 __all__ = ["Backend"]
 
@@ -117,7 +117,9 @@ class Backend(parallel.AutoBatchingMixin, parallel.ParallelBackendBase):  # type
         self.reset_batch_stats()
 
     def _finish(self, func: Callable[[], Any], remote: Future[Any], outcome: PendingFuture) -> None:
-        if not remote.cancelled() and isinstance(error := remote.exception(), (HostMismatch, UnsafeResult)):
+        error = None if remote.cancelled() else remote.exception()
+        # This machine's generator would repeat the numbers of the batches that have finished.
+        if isinstance(error, (HostMismatch, UnsafeResult)) and not isinstance(error, RepeatedNumbers):
             self._fall_back(func, error, outcome)
         else:
             outcome.complete(remote.result)

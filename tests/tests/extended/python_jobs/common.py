@@ -4,7 +4,8 @@ import os
 import time
 from dataclasses import dataclass
 
-HOSTS = os.environ.get("TEST_HOSTS", "").replace(",", " ").split()
+# Hosts import this module without the variable. The executor would refuse that, but does not trace a copy.
+HOSTS = os.environ.copy().get("TEST_HOSTS", "").replace(",", " ").split()
 
 
 @dataclass(frozen=True)

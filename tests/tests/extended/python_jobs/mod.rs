@@ -42,8 +42,8 @@ fn executor_runs_functions_and_survives_node_restart() {
         "1000 results\n"
     );
 
-    // Each file mostly waits for one job at a time, so run both at once.
-    let suites = ["test_executor.py", "test_views.py"]
+    // Each file mostly waits for one job at a time, so run them at once.
+    let suites = ["test_executor.py", "test_scripts.py", "test_views.py"]
         .map(|file| python(&user, file, "ben", &format!("'{TESTS_DIR}/{file}'")));
     for suite in suites {
         succeeds(suite);

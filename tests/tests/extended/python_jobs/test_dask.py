@@ -10,6 +10,7 @@ import common
 import dask.dataframe
 import mesh30k.dask
 import numpy
+import pytest
 from common import HOSTS
 from mesh30k._client import Client
 
@@ -56,11 +57,13 @@ def test_cluster_works_like_a_local_one(tmp_path, monkeypatch, capsys):
     assert "mesh30k-results" in capsys.readouterr().err
 
 
-def test_workers_get_the_configuration_without_local_settings(tmp_path, monkeypatch, caplog):
+def test_workers_get_the_configuration_without_local_settings(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     sent = {"array.chunk-size": "1MiB", "study.token": "hunter2", "distributed.worker.resources": {"a.b": 1}}
-    local = {"temporary_directory": "/proc/none", "distributed.comm.tls.worker.key": "/none.pem", "study.path": tmp_path}
+    local = {"temporary_directory": "/proc/none", "distributed.comm.tls.worker.key": "/none.pem"}
 
+    with dask.config.set({"study.path": tmp_path}), pytest.raises(TypeError, match="study.path"):
+        mesh30k.dask.Cluster(1, hosts=HOSTS, trust_hosts=True)
     with dask.config.set({**sent, **local}):
         cluster = mesh30k.dask.Cluster(1, hosts=HOSTS, trust_hosts=True)
     with cluster, cluster.get_client() as client:
@@ -68,7 +71,6 @@ def test_workers_get_the_configuration_without_local_settings(tmp_path, monkeypa
         assert seen == {**sent, **dict.fromkeys(local)}
         [task] = (task for task in Client().get("/v1/tasks")["tasks"] if task["name"] == "dask" and task["state"] == "running")
         assert cluster._config not in str(Client().get(f"/v1/tasks/{task['id']}"))
-    assert "values: distributed.comm.tls.worker.key, study.path, temporary-directory\n" in caplog.text
 
 
 def test_cluster_ends_with_a_killed_script(tmp_path):

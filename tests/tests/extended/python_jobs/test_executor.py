@@ -232,13 +232,12 @@ class ProcessPoolTest(unittest.TestCase):
         self.assertEqual([len(set(column)) for column in zip(*rows)], [1, 12, 12, 12, 12, 12])
         log.warning.assert_not_called()
 
-    def test_repeated_generator_is_named_unless_a_pool_repeats_it_too(self):
+    def test_repeated_generator_is_refused_unless_it_is_an_argument(self):
         generator = random.Random(1)
         cases = [(lambda _: generator.random(), {}), (lambda _: random.random(), {"initializer": lambda: random.seed(1)})]
         for function, options in cases:
-            with self.assertLogs("mesh30k") as logs, mesh30k.Executor(hosts=HOSTS, **options) as pool:
-                list(pool.map(function, range(2)))
-            self.assertIn("same random numbers", str(logs.output))
+            with mesh30k.Executor(hosts=HOSTS, **options) as pool:
+                self.assertRaisesRegex(mesh30k.HostMismatch, "generator.*seed from its arguments", list, pool.map(function, range(2)))
 
         with mock.patch("mesh30k._executor.log") as log, mesh30k.Executor(hosts=HOSTS) as pool:
             unused = pool.map(lambda _: bool(generator), range(2))

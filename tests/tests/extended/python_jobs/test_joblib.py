@@ -68,15 +68,15 @@ def test_shared_memory_and_files_get_the_local_result(tmp_path, monkeypatch, cap
     assert items == [1]
 
 
-def test_numpy_draws_differ_or_the_repetition_is_named(caplog):
+def test_numpy_draws_differ(caplog):
     draw = numpy.random.rand
     assert len(set(run(*[lambda: draw()] * 3))) == 3 and not caplog.text
     generator = numpy.random.default_rng()
-    run(*[lambda: generator.random()] * 2)
-    assert "same random numbers" in caplog.text
+    assert len(set(run(*[lambda: generator.random()] * 2))) == 2
+    assert "runs this loop on this machine" in caplog.text
 
 
-def test_other_package_version_is_named(monkeypatch, caplog):
+def test_other_package_version_is_not_used(monkeypatch, caplog):
     monkeypatch.setattr(numpy, "__version__", "2.0.99")
-    assert run(lambda: numpy.add(1, 1)) == [2]
+    assert run(lambda: numpy.__version__) == ["2.0.99"]
     assert "2.0.99 here" in caplog.text

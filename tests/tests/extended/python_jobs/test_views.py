@@ -7,6 +7,7 @@ import sqlite3
 import subprocess
 import sys
 import tempfile
+import threading
 import unittest
 from pathlib import Path
 from unittest import mock
@@ -84,19 +85,29 @@ class ViewTest(unittest.TestCase):
             self.assert_mismatches([(pattern, pool.submit(function)) for pattern, function in cases])
             self.assertEqual(pool.submit(use_temporary_files).result(), (False, None, b"a\n"))
 
-    def test_changed_globals_are_named(self):
+    def test_changed_globals_reach_the_call(self):
         model = self.model
-        changes = [(model, "SCALE", 2), (model.SETTINGS, "rate", 2), (model.Settings, "depth", 2)]
-        changes.append((model, "factor", int))
-        with self.assertLogs("mesh30k") as logs, mesh30k.Executor(hosts=HOSTS) as pool:
-            unchanged = pool.submit(model.score)
+        changes = [(model, "SCALE", 2), (model.SETTINGS, "rate", 3), (model.Settings, "depth", 4), (model, "factor", int)]
+        with mesh30k.Executor(hosts=HOSTS) as pool:
+            results = []
             for owner, name, value in changes:
                 with mock.patch.object(owner, name, value):
-                    pool.submit(lambda: model.score())
-        self.assertEqual(unchanged.result(), 1)
-        for name in ("model.SCALE", "model.SETTINGS", "model.Settings.depth", "model.factor"):
-            self.assertIn(f"{name} is", str(logs.output))
-        self.assertNotIn("ROOT", str(logs.output))
+                    results += set(pool.map(lambda _: model.score(), range(9 if value == 2 else 1)))
+            self.assertEqual([*results, pool.submit(model.score).result()], [2, 3, 4, 0, 1])
+
+            with mock.patch.object(model, "SCALE", threading.Lock()):
+                self.assert_mismatches([("model.SCALE .* cannot be sent", pool.submit(model.score))])
+
+    @mock.patch.dict(os.environ, KEY="hunter2")
+    def test_global_from_a_variable_stays_here(self):
+        Path("keys.py").write_text("import os\nKEY = os.getenv('KEY')\ndef key(_): return KEY")
+        importlib.invalidate_caches()
+        key = importlib.import_module("keys").key
+        self.addCleanup(sys.modules.pop, "keys")
+        with mesh30k.Executor(hosts=HOSTS) as strict, mesh30k.Executor(hosts=HOSTS, strict=False) as lenient:
+            self.assert_mismatches([("variable KEY", future) for future in [strict.submit(key, 0) for _ in range(9)]])
+            with self.assertLogs("mesh30k"):
+                self.assertIsNone(lenient.submit(key, 0).result())
 
     def test_call_has_the_callers_paths(self):
         model = self.model
@@ -109,8 +120,7 @@ class ViewTest(unittest.TestCase):
             return os.getcwd(), model.__file__, model.has_table(), Path(table).read_text(), model.uptime() > 0, names
 
         with mesh30k.Executor(hosts=HOSTS, mounts=["../data", "../accelerator.py"]) as pool:
-            with self.assertLogs("mesh30k"):
-                self.assertEqual(pool.submit(look).result(), look())
+            self.assertEqual(pool.submit(look).result(), look())
 
     def test_edit_takes_effect_with_the_reload(self):
         with mesh30k.Executor(hosts=HOSTS) as pool, mesh30k.Executor(hosts=HOSTS) as unused:
