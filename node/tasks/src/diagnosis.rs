@@ -136,7 +136,11 @@ fn confinement(
 /// Lists the GPUs. A busy GPU is never a warning, because the owner may use it for something else.
 fn gpus(cards: &[(&str, GpuState)]) -> Finding {
     if cards.is_empty() {
-        return Severity::Ok.of(Kind::Gpus, "none with an NVIDIA or AMD driver");
+        return Severity::Ok.of(
+            Kind::Gpus,
+            "none that jobs can use; they need a whole NVIDIA or AMD card with its driver, so \
+             neither MIG instances nor integrated graphics count",
+        );
     }
 
     let describe = |(name, gpu): &(&str, GpuState)| match gpu.total_bytes >> 20 {

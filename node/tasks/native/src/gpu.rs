@@ -11,6 +11,9 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 const AMD_PCI_VENDOR: &str = "0x1002";
+/// ROCm supports no card with this little memory. The graphics in a processor report the share of
+/// its memory that the firmware has set aside, which is rarely more.
+const INTEGRATED_BYTES_MAX: u64 = 2 << 30;
 /// A driver that has not answered after this long gives no reading.
 pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -41,6 +44,8 @@ pub struct GpuSet(Vec<Gpu>);
 impl GpuSet {
     /// Finds the GPUs in the file system at `root` that this process may use. `variable` reads its
     /// environment.
+    ///
+    /// A job does not say which kind it needs, so all of them have one maker. NVIDIA comes first.
     pub(crate) fn detect(root: &Path, variable: impl Fn(&str) -> Option<String>) -> Self {
         let of_nvidia = list(&root.join("proc/driver/nvidia/gpus"))
             .filter_map(|dir| nvidia(root, &dir))
@@ -48,11 +53,15 @@ impl GpuSet {
         let of_amd = list(&root.join("sys/class/drm"))
             .filter_map(|dir| amd(root, &dir))
             .collect();
+
         let mut all = allocated(of_nvidia, variable("CUDA_VISIBLE_DEVICES").as_deref());
-        all.extend(allocated(
-            of_amd,
-            variable("ROCR_VISIBLE_DEVICES").as_deref(),
-        ));
+        all.retain(|gpu| !is_partitioned(root, gpu));
+        if all.is_empty() {
+            // ROCm supports a few integrated GPUs, so their owner can name them.
+            let named = variable("ROCR_VISIBLE_DEVICES");
+            all = allocated(of_amd, named.as_deref());
+            all.retain(|gpu| named.is_some() || !is_integrated(gpu));
+        }
         all.sort_by(|left, right| left.devices.cmp(&right.devices));
         Self(all)
     }
@@ -199,6 +208,27 @@ fn nvidia(root: &Path, dir: &Path) -> Option<Gpu> {
     })
 }
 
+/// Returns whether an NVIDIA GPU is split into MIG instances. CUDA reaches those only through
+/// devices that no job gets.
+fn is_partitioned(root: &Path, gpu: &Gpu) -> bool {
+    let own = gpu.devices.first().and_then(|it| it.file_name()?.to_str());
+    let minor = own.unwrap_or_default().trim_start_matches("nvidia");
+    let instances = format!("proc/driver/nvidia/capabilities/gpu{minor}/mig");
+    list(&root.join(instances)).next().is_some()
+}
+
+/// Returns whether an AMD GPU is a part of the processor. Only those report the voltage of a
+/// northbridge.
+fn is_integrated(gpu: &Gpu) -> bool {
+    let Some(dir) = &gpu.sysfs_dir else {
+        return false;
+    };
+    let read = |path: PathBuf| fs::read_to_string(path).unwrap_or_default();
+    let memory_bytes = read(dir.join("mem_info_vram_total")).trim().parse::<u64>();
+    memory_bytes.is_ok_and(|bytes| bytes <= INTEGRATED_BYTES_MAX)
+        || list(&dir.join("hwmon")).any(|sensors| read(sensors.join("in1_label")).trim() == "vddnb")
+}
+
 fn amd(root: &Path, dir: &Path) -> Option<Gpu> {
     let own = dir
         .file_name()?
@@ -234,93 +264,112 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn each_usable_gpu_is_found_and_selected_alone() {
+    const RTX: [(&str, &str); 4] = [
+        (
+            "proc/driver/nvidia/gpus/a/information",
+            "Model: \t RTX 4090\nGPU UUID: \t GPU-a\nDevice Minor: \t 1\n",
+        ),
+        (
+            "proc/driver/nvidia/gpus/b/information",
+            "Model: \t Outside the container\nDevice Minor: \t 0\n",
+        ),
+        ("dev/nvidia1", ""),
+        ("dev/nvidiactl", ""),
+    ];
+    const MEMORY: &str = "sys/class/drm/renderD129/device/mem_info_vram_total";
+    const USED: &str = "sys/class/drm/renderD129/device/mem_info_vram_used";
+    const RADEON: [(&str, &str); 8] = [
+        ("sys/class/drm/renderD128/device/vendor", "0x8086\n"),
+        ("sys/class/drm/renderD129/device/vendor", "0x1002\n"),
+        (MEMORY, "8589934592\n"),
+        (USED, "512\n"),
+        ("sys/class/drm/card1/device/vendor", "0x1002\n"),
+        ("dev/dri/renderD128", ""),
+        ("dev/dri/renderD129", ""),
+        ("dev/kfd", ""),
+    ];
+
+    fn machine(files: &[&[(&str, &str)]]) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
-        let information = [
-            (
-                "proc/driver/nvidia/gpus/a/information",
-                "Model: \t RTX 4090\nGPU UUID: \t GPU-a\nDevice Minor: \t 1\n",
-            ),
-            (
-                "proc/driver/nvidia/gpus/b/information",
-                "Model: \t Outside the container\nDevice Minor: \t 0\n",
-            ),
-            ("sys/class/drm/renderD128/device/vendor", "0x8086\n"),
-            ("sys/class/drm/renderD129/device/vendor", "0x1002\n"),
-            (
-                "sys/class/drm/renderD129/device/mem_info_vram_total",
-                "8192\n",
-            ),
-            (
-                "sys/class/drm/renderD129/device/mem_info_vram_used",
-                "512\n",
-            ),
-            ("sys/class/drm/card1/device/vendor", "0x1002\n"),
-        ];
-        let devices = [
-            "dev/dri/renderD129",
-            "dev/kfd",
-            "dev/nvidia1",
-            "dev/nvidiactl",
-            "dev/dri/renderD128",
-        ];
-        for (path, text) in information
-            .into_iter()
-            .chain(devices.map(|path| (path, "")))
-        {
+        for (path, text) in files.concat() {
             let path = root.path().join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, text).unwrap();
         }
-        let devices = devices.map(|path| root.path().join(path));
-        for (visible, count) in [
-            ("", 0),
-            ("NoDevFiles", 0),
-            ("-1,0", 0),
-            ("1", 0),
-            ("GPU-a", 1),
-            ("0,0", 2),
-        ] {
-            assert_eq!(
-                GpuSet::detect(root.path(), |_| Some(visible.to_owned()))
-                    .cards()
-                    .len(),
-                count,
-                "{visible}"
-            );
-        }
-        let all = GpuSet::detect(root.path(), |_| None);
-        assert!(
-            all.cards()
-                .iter()
-                .map(|gpu| &gpu.name)
-                .eq(["AMD GPU", "RTX 4090"])
-        );
+        root
+    }
 
-        let amd = all.select(&[0]);
-        let nvidia = all.select(&[1]);
-        assert!(amd.devices().eq(&devices[..2]));
-        assert!(nvidia.devices().eq(&devices[2..4]));
-        assert!(amd.variables().is_empty());
-        assert_eq!(
-            (amd.nvidia_uuids(), nvidia.nvidia_uuids()),
-            (vec![], vec!["GPU-a"])
-        );
+    /// Returns the names of the GPUs. `setting` is a variable with its value.
+    fn offered(files: &[&[(&str, &str)]], setting: &str) -> String {
+        let variable = |name: &str| Some(setting.strip_prefix(name)?[1..].to_owned());
+        let gpus = GpuSet::detect(machine(files).path(), variable);
+        Vec::from_iter(gpus.cards().iter().map(|gpu| gpu.name.as_str())).join(", ")
+    }
+
+    #[test]
+    fn only_allocated_gpus_are_offered() {
+        for (visible, is_offered) in [
+            ("", false),
+            ("NoDevFiles", false),
+            ("-1,0", false),
+            ("1", false),
+            ("GPU-b", false),
+            ("0,0", true),
+        ] {
+            let nvidia = offered(&[&RTX], &format!("CUDA_VISIBLE_DEVICES={visible}"));
+            let amd = offered(&[&RADEON], &format!("ROCR_VISIBLE_DEVICES={visible}"));
+            let expected = if is_offered {
+                ["RTX 4090", "AMD GPU"]
+            } else {
+                ["", ""]
+            };
+            assert_eq!([nvidia, amd], expected, "{visible}");
+        }
+        assert_eq!(offered(&[&RTX], "CUDA_VISIBLE_DEVICES=GPU-a"), "RTX 4090");
+    }
+
+    #[test]
+    fn chips_that_a_job_cannot_use_are_not_offered() {
+        let sensor = "sys/class/drm/renderD129/device/hwmon/hwmon3/in1_label";
+        for integrated in [[(MEMORY, "536870912\n")], [(sensor, "vddnb\n")]] {
+            assert_eq!(offered(&[&RADEON, &integrated], ""), "");
+            assert_eq!(offered(&[&RADEON, &integrated, &RTX], ""), "RTX 4090");
+            let named = "ROCR_VISIBLE_DEVICES=0";
+            assert_eq!(offered(&[&RADEON, &integrated], named), "AMD GPU");
+        }
+
+        assert_eq!(offered(&[&RADEON, &RTX], ""), "RTX 4090");
+        let hidden = "CUDA_VISIBLE_DEVICES=";
+        assert_eq!(offered(&[&RADEON, &RTX], hidden), "AMD GPU");
+
+        let instance = [("proc/driver/nvidia/capabilities/gpu1/mig/gi3/access", "")];
+        assert_eq!(offered(&[&RTX, &instance], ""), "");
+    }
+
+    #[tokio::test]
+    async fn each_gpu_is_selected_with_its_own_devices() {
+        let root = machine(&[&RTX]);
+        let paths = |root: &Path, names: [&str; 2]| names.map(|name| root.join(name));
+        let nvidia = GpuSet::detect(root.path(), |_| None).select(&[0]);
+        let expected = paths(root.path(), ["dev/nvidia1", "dev/nvidiactl"]);
+        assert!(nvidia.devices().eq(&expected));
+        assert_eq!(nvidia.nvidia_uuids(), ["GPU-a"]);
         assert_eq!(nvidia.variables()["CUDA_VISIBLE_DEVICES"], "GPU-a");
-        assert_eq!(all.select(&[]).variables()["CUDA_VISIBLE_DEVICES"], "");
+        assert_eq!(nvidia.select(&[]).variables()["CUDA_VISIBLE_DEVICES"], "");
+
+        let root = machine(&[&RADEON]);
+        let amd = GpuSet::detect(root.path(), |_| None).select(&[0]);
+        let expected = paths(root.path(), ["dev/dri/renderD129", "dev/kfd"]);
+        assert!(amd.devices().eq(&expected));
+        assert!(amd.variables().is_empty() && amd.nvidia_uuids().is_empty());
         assert_eq!(
             amd.read_memory().await,
             [Some(GpuMemory {
-                total_bytes: 8_192,
+                total_bytes: 8 << 30,
                 used_bytes: 512
             })]
         );
-        fs::remove_file(
-            root.path()
-                .join("sys/class/drm/renderD129/device/mem_info_vram_used"),
-        )
-        .unwrap();
+        fs::remove_file(root.path().join(USED)).unwrap();
         assert_eq!(amd.read_memory().await, [None]);
     }
 }
