@@ -214,8 +214,6 @@ pub(crate) struct Launch {
     pub(crate) logs: HostPath,
     /// Distinguishes an environment from one that was deleted and built again at the same path.
     pub(crate) environment_inode: Option<u64>,
-    /// How that environment differs from the requester's.
-    pub(crate) environment_difference: Option<String>,
     /// Needs bubblewrap.
     pub(crate) image: Option<ImageUse>,
     /// The targets of the caches are also in `access`.

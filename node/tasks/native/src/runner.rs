@@ -55,9 +55,6 @@ const THREAD_VARIABLES: [&str; 7] = [
     "NUMBA_NUM_THREADS",
     "JULIA_NUM_THREADS",
 ];
-/// The file in an environment that says how it differs from the requester's.
-pub(crate) const DIFFERENCE_FILE: &str = ".mesh30k-difference";
-const DIFFERENCE_BYTES_MAX: u64 = 256;
 /// Only this much of the end of a tool's stdout, and of its stderr, is returned.
 const TOOL_LOG_BYTES_MAX: u64 = 32 << 20;
 const BROKER_NEEDS: &str =
@@ -486,7 +483,6 @@ impl Runner {
                 if launch.connectivity.is_interactive() && launch.connectivity.ranks.is_none() {
                     packages::allow_additions(&prefix, &mut launch);
                 }
-                launch.environment_difference = read_difference(&prefix);
                 activate(&prefix, &machine.search_path, &mut launch);
                 launch.access.readable.push(HostPath(prefix));
             }
@@ -603,7 +599,6 @@ impl Runner {
             task: None,
             has_broker: machine.features.can_broker_connections,
             environment_inode: None,
-            environment_difference: None,
             image: None,
             links: Vec::new(),
             logs: HostPath(dir.clone()),
@@ -875,17 +870,6 @@ fn add_tunnels(connectivity: Connectivity, part: u32, launch: &mut Launch) -> Re
             .map(|(name, value)| (name.to_owned(), value)),
     );
     Ok(())
-}
-
-/// Returns how the environment in `prefix` differs from the requester's, if it does.
-fn read_difference(prefix: &Path) -> Option<String> {
-    // A package may have replaced the file.
-    let path = prefix.join(DIFFERENCE_FILE);
-    let file = path.symlink_metadata().ok()?;
-    if !file.is_file() || file.len() > DIFFERENCE_BYTES_MAX {
-        return None;
-    }
-    fs::read_to_string(path).ok()
 }
 
 /// Activates a conda environment or a Python virtual environment. Its scripts run as a part of the

@@ -89,7 +89,7 @@ fn python_project_gets_its_locked_versions_and_its_own_package() {
 
 /// docopt has no wheel, and PyPI's six differs from the edited one.
 #[test]
-#[ignore = "needs uv and PyPI: make soak"]
+#[ignore = "needs uv, micromamba and package servers: make soak"]
 fn job_gets_the_installed_environment() {
     let ana = started("ana", "init", "lab");
     succeeds(
@@ -115,10 +115,47 @@ fn job_gets_the_installed_environment() {
         &format!("mesh30k run --project -- python -c \"{list_empty_dir}\""),
     );
 
-    let other_patch = r"sed -i 's/^\(version_info = 3.[0-9]*\).*/\1.99/' .venv/pyvenv.cfg";
-    succeeds(&ana, other_patch);
-    let run = "mesh30k run --project -- true";
-    exits(&ana, 0, run, &["was created with 3.", ".99"]);
+    // No channel has this patch release, so the host takes its own.
+    let set_patch = r"sed -i 's/^\(version_info = 3.[0-9]*\).*/\1.PATCH/' .venv/pyvenv.cfg";
+    succeeds(&ana, &set_patch.replace("PATCH", "99"));
+    succeeds(&ana, "mesh30k run --project -- lab");
+
+    succeeds(&ana, &set_patch.replace("PATCH", "7"));
+    let check = "import sys; assert sys.version_info.micro == 7";
+    succeeds(
+        &ana,
+        &format!("mesh30k run --project -- python -c '{check}'"),
+    );
+}
+
+/// The packages of `pip install --user`, and of Poetry's environment outside the project.
+#[test]
+#[ignore = "needs uv and PyPI: make soak"]
+fn job_gets_packages_from_outside_the_project() {
+    let ana = started("ana", "init", "lab");
+    write(
+        &ana,
+        "a.py",
+        "import six; assert six.__version__ == '1.15.0'",
+    );
+    let system = "PATH=/usr/bin:$PATH; git init -q; git add a.py";
+    let install = "uv pip install -p /usr/bin/python3 --prefix ~/.local six==1.15.0";
+    succeeds(&ana, &format!("{system}; {install}; python3 a.py"));
+
+    let run = format!("{system}; mesh30k run");
+    succeeds(&ana, &format!("{run} -- python3 -c 'import json'"));
+    let advice = ["--environment python3"];
+    exits(&ana, 1, &format!("{run} -- python3 a.py"), &advice);
+    succeeds(
+        &ana,
+        &format!("{run} --environment python3 -- python3 a.py"),
+    );
+    let list = "echo six >requirements.txt; git add requirements.txt";
+    succeeds(&ana, &format!("{list}; {run} --project -- python3 a.py"));
+
+    let project = "rm -r ~/.local/lib; uv init --bare; uvx poetry add six==1.15.0; git add *.*";
+    succeeds(&ana, project);
+    succeeds(&ana, "mesh30k run --project -- poetry run python a.py");
 }
 
 #[track_caller]

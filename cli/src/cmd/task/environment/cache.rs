@@ -8,19 +8,18 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
-use mesh30k_native::environment::{LocalTools, platform};
+use mesh30k_native::environment::LocalTools;
 use mesh30k_native::{own_helper, remove_tree};
-use mesh30k_types::blob::{Tree, TreeEntry};
-use mesh30k_types::native::{Environment, EnvironmentKind};
 use serde::{Deserialize, Serialize};
 
-use super::Stored;
+use super::index::Verdicts;
 use super::snapshot::Snapshot;
 use crate::files::{cache_folder, read_if_present, replace};
 use crate::output::note;
 
 const ENTRIES_MAX: usize = 16;
-const STATE: &str = "state.json";
+const STATE: &str = "snapshot.json";
+const VERDICTS: &str = "verdicts.json";
 const WHEELS: &str = "wheels";
 const TOOLS: &str = "tools";
 /// It is locked while a command uses the entry, and its modification time is that of the last use.
@@ -72,6 +71,16 @@ impl Entry {
         self.dir.join(WHEELS).join(name)
     }
 
+    /// Calls `compare` with the verdicts that it has left the last time.
+    pub(super) fn with_verdicts<T>(&self, compare: impl FnOnce(&mut Verdicts) -> T) -> Result<T> {
+        let path = self.dir.join(VERDICTS);
+        let known = read_if_present(&path)?.and_then(|json| serde_json::from_slice(&json).ok());
+        let mut verdicts = known.unwrap_or_default();
+        let result = compare(&mut verdicts);
+        replace(&path, &serde_json::to_string(&verdicts)?)?;
+        Ok(result)
+    }
+
     /// Returns the snapshot with this `fingerprint`, and calls `take` if the entry has none.
     pub(super) fn get_or_take(
         &self,
@@ -102,44 +111,24 @@ impl Entry {
         Ok(state.snapshot)
     }
 
-    /// Uploads what the node lacks of this entry's `snapshot`.
-    pub(super) fn store(&self, client: &ApiClient, snapshot: Snapshot) -> Result<Stored> {
+    /// Uploads what the node lacks of the wheels in this entry's `snapshot`.
+    pub(super) fn upload(&self, client: &ApiClient, snapshot: &Snapshot) -> Result<()> {
         for notice in &snapshot.notices {
             note(notice);
         }
-        let lock = client.put_blob_bytes(&snapshot.lock.to_bytes()?)?;
-
-        let mut wheels = None;
-        if !snapshot.wheels.is_empty() {
-            let missing = client.missing_blobs(snapshot.wheels.values().copied().collect())?;
-            for (name, blob) in &snapshot.wheels {
-                if missing.contains(blob) {
-                    client
-                        .put_blob_file(&self.wheel_path(name))
-                        .with_context(|| format!("cannot store the wheel of {name}"))?;
-                }
-            }
-            let entries = snapshot.wheels.into_iter();
-            let entries = entries.map(|(name, blob)| (name, TreeEntry::File(blob)));
-            wheels = Some(client.put_blob_bytes(&Tree::new(entries.collect())?.to_bytes())?);
+        if snapshot.wheels.is_empty() {
+            return Ok(());
         }
 
-        let kind = if snapshot.lock.conda.is_empty() {
-            EnvironmentKind::Python
-        } else {
-            EnvironmentKind::Conda
-        };
-        Ok(Stored {
-            environment: Some(Environment {
-                kind,
-                platform: platform(),
-                lock,
-                wheels,
-                glibc_minor: snapshot.glibc_minor,
-            }),
-            editable: snapshot.editable,
-            omitted: snapshot.omitted,
-        })
+        let missing = client.missing_blobs(snapshot.wheels.values().copied().collect())?;
+        for (name, blob) in &snapshot.wheels {
+            if missing.contains(blob) {
+                client
+                    .put_blob_file(&self.wheel_path(name))
+                    .with_context(|| format!("cannot store the wheel of {name}"))?;
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,8 +1,9 @@
 //! Reads the packages of a conda environment from its `conda-meta` directory.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::time::SystemTime;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_native::environment::{CondaPackage, without_credentials};
@@ -15,8 +16,18 @@ pub(super) const CONDA_META: &str = "conda-meta";
 pub(super) struct Records {
     /// Each comes after its dependencies, unless they form a cycle.
     pub(super) packages: Vec<CondaPackage>,
-    /// The paths of their files, relative to the prefix.
-    pub(super) files: BTreeSet<String>,
+    pub(super) files: Files,
+}
+
+/// The files of conda's packages, by their paths relative to the prefix.
+pub(super) type Files = BTreeMap<String, Installed>;
+
+/// What conda has recorded about a file.
+pub(super) struct Installed {
+    pub(super) package: String,
+    pub(super) at: SystemTime,
+    /// Its SHA-256 hashes in each package that has it, before and after conda wrote its prefix into it.
+    pub(super) hashes: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -27,6 +38,23 @@ struct Record {
     depends: Option<Vec<String>>,
     #[serde(default)]
     files: Vec<String>,
+    paths_data: Option<PathsData>,
+    #[serde(skip)]
+    written_at: Option<SystemTime>,
+}
+
+#[derive(Deserialize)]
+struct PathsData {
+    #[serde(default)]
+    paths: Vec<PathData>,
+}
+
+#[derive(Deserialize)]
+struct PathData {
+    #[serde(rename = "_path")]
+    path: String,
+    sha256: Option<String>,
+    sha256_in_prefix: Option<String>,
 }
 
 impl Records {
@@ -41,8 +69,9 @@ impl Records {
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();
             if path.extension().is_some_and(|it| it == "json") {
-                let record: Record = serde_json::from_slice(&fs::read(&path)?)
+                let mut record: Record = serde_json::from_slice(&fs::read(&path)?)
                     .with_context(|| format!("{} is malformed", path.display()))?;
+                record.written_at = Some(path.metadata()?.modified()?);
                 if !record.is_uninstalled(prefix) {
                     pending.insert(record.name.clone(), record);
                 }
@@ -74,7 +103,24 @@ impl Records {
             url: without_credentials(&url),
             sha256,
         });
-        self.files.extend(record.files);
+
+        let paths = record.paths_data.into_iter().flat_map(|data| data.paths);
+        let mut hashes: BTreeMap<_, _> = paths
+            .map(|it| (it.path, [it.sha256, it.sha256_in_prefix]))
+            .collect();
+        let at = record.written_at.unwrap_or(SystemTime::UNIX_EPOCH);
+        for file in record.files {
+            // A package for every version of Python may list its files below `site-packages/`.
+            let in_site = file.find("site-packages/").map(|start| &file[start..]);
+            let own = hashes.remove(&file).or_else(|| hashes.remove(in_site?));
+            let installed = self.files.entry(file).or_insert_with(|| Installed {
+                package: record.name.clone(),
+                at,
+                hashes: Vec::new(),
+            });
+            installed.at = installed.at.max(at);
+            installed.hashes.extend(own.into_iter().flatten().flatten());
+        }
         Ok(())
     }
 }

@@ -85,7 +85,8 @@ pub(super) fn find(
             // It is sent with the environment.
             None if dir.starts_with(site.prefix) => {}
             None => {
-                let problem = "Python imports from it, but it is no part of the environment";
+                let problem = "a .pth file names its directory, which is no project; \
+                    install it with pip, or add its files to the project";
                 omitted.insert(dir, Reason::Unsupported(problem.to_owned()));
             }
         }

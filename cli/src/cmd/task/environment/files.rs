@@ -2,7 +2,7 @@
 //!
 //! uv works in confinement, and in a copy of the project, because a build backend may write there.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -24,6 +24,7 @@ use toml::Table;
 
 use super::Stored;
 use super::cache::Entry;
+use super::conda::Files;
 use super::index::{Index, Release};
 use super::installed::{Prefix, Stamp, python_version};
 use super::snapshot::{self, Copied, Snapshot};
@@ -42,15 +43,27 @@ const USUAL_FILES: [&str; 4] = [
     "environment.yaml",
     "requirements.txt",
 ];
-/// The lock files of other tools, which uv cannot read.
-const OTHER_LOCKS: [&str; 7] = [
-    "poetry.lock",
-    "pdm.lock",
-    "pylock.toml",
-    "Pipfile.lock",
-    "pixi.lock",
-    "conda-lock.yml",
-    "renv.lock",
+pub(super) const POETRY_LOCK: &str = "poetry.lock";
+/// The lock files that uv cannot read, each with the way to use its environment.
+const OTHER_LOCKS: [(&str, &str); 6] = [
+    (
+        POETRY_LOCK,
+        "run `poetry install`, and then `poetry run -- mesh30k run ...`",
+    ),
+    (
+        "pdm.lock",
+        "run `pdm install`, and then `pdm run mesh30k run ...`",
+    ),
+    (
+        "Pipfile.lock",
+        "run `pipenv sync`, and then `pipenv run mesh30k run ...`",
+    ),
+    ("pixi.lock", "use `pixi run mesh30k run ...`"),
+    ("pylock.toml", "run `uv venv` and `uv pip sync pylock.toml`"),
+    (
+        "conda-lock.yml",
+        "run `conda-lock install`, and activate that environment",
+    ),
 ];
 /// The first line of uv's output, if no other index is configured.
 const DEFAULT_INDEX: &str = "--index-url https://pypi.org/simple";
@@ -64,6 +77,8 @@ pub(super) struct EnvironmentFile {
     content: Content,
     /// Whether the user has not asked for it.
     is_default: bool,
+    /// The `NAME==VERSION` lines that a resolution takes where the file leaves the choice.
+    preferred: String,
 }
 
 enum Content {
@@ -80,6 +95,7 @@ struct Build<'a> {
     copy: &'a Path,
     /// The copy of the file.
     file: PathBuf,
+    preferred: &'a str,
 }
 
 /// Returns whether `dir` can be installed as a Python package.
@@ -131,6 +147,7 @@ impl EnvironmentFile {
                     extras: extras.map(str::to_owned).collect(),
                 },
                 is_default: false,
+                preferred: String::new(),
             });
         }
 
@@ -138,9 +155,9 @@ impl EnvironmentFile {
             Some("yml" | "yaml") => EnvironmentKind::Conda,
             Some("txt" | "in") => EnvironmentKind::Python,
             _ => bail!(
-                "--environment takes the directory of a virtual or conda environment, a conda file \
-                 (.yml, .yaml), Python requirements (.txt, .in), a pyproject.toml, a setup.py or \
-                 `none`, not {argument}"
+                "--environment takes the directory of a virtual or conda environment, a Python \
+                 interpreter, a conda file (.yml, .yaml), Python requirements (.txt, .in), a \
+                 pyproject.toml, a setup.py or `none`, not {argument}"
             ),
         };
         let text = read_text(&path, ENVIRONMENT_BYTES_MAX)?;
@@ -148,17 +165,18 @@ impl EnvironmentFile {
             path,
             content: Content::List { kind, text },
             is_default: false,
+            preferred: String::new(),
         })
     }
 
     /// Finds the file of the project in the current directory.
     pub(super) fn of_project() -> Result<Option<Self>> {
         let is_present = |name: &&str| Path::new(name).is_file();
-        for name in OTHER_LOCKS.into_iter().filter(is_present) {
-            note(format_args!(
-                "warning: {name} is not used, so the job may get other versions; if it describes a \
-                 virtual or conda environment, activate that"
-            ));
+        let other_lock = OTHER_LOCKS.into_iter().find(|(name, _)| is_present(name));
+        if let Some((name, advice)) = other_lock.filter(|_| !is_present(&UV_LOCK)) {
+            bail!(
+                "the project has {name}, but no environment with those versions was found; {advice}"
+            );
         }
 
         let name = if let Some(name) = USUAL_FILES.into_iter().find(is_present) {
@@ -177,6 +195,31 @@ impl EnvironmentFile {
             is_default: true,
             ..Self::named(name)?
         }))
+    }
+
+    /// Returns whether the user would run a command in the environment of this file, and not with
+    /// the packages that the shell's Python has.
+    pub(super) fn is_authoritative(&self) -> bool {
+        let is_conda = matches!(
+            self.content,
+            Content::List {
+                kind: EnvironmentKind::Conda,
+                ..
+            }
+        );
+        !self.is_default || is_conda || self.path.ends_with(UV_LOCK)
+    }
+
+    /// Keeps these versions where the file allows them.
+    pub(super) fn prefer(&mut self, versions: &BTreeMap<String, String>) {
+        let is_plain = |version: &str| version.split('.').all(|it| it.parse::<u32>().is_ok());
+        let plain = versions.iter().filter(|(_, version)| {
+            let (release, post) = version.split_once(".post").unwrap_or((version, "0"));
+            is_plain(release) && is_plain(post)
+        });
+        self.preferred = plain
+            .map(|(name, version)| format!("{name}=={version}\n"))
+            .collect();
     }
 
     /// Resolves the file, and stores the result. `python` overrides its `.python-version`.
@@ -267,6 +310,7 @@ impl EnvironmentFile {
                 Some(root.join(".git")).filter(|git| git.is_dir() && repository_top(root) == *root);
         }
         let entry = Entry::open(Hash(hasher.finalize().into()))?;
+        hasher.update(self.preferred.as_bytes());
         for (name, file) in &files {
             if let LocalEntry::File(path) = file {
                 Stamp::of(&path.metadata()?).hash(name, &mut hasher);
@@ -285,6 +329,7 @@ impl EnvironmentFile {
                 tools: &tools,
                 copy: &copy,
                 file: copy.join(&inner),
+                preferred: &self.preferred,
             };
             let snapshot = build.take(&entry, &self.content, python, root).context(
                 "uv sees only the files that --project would send; if that is the cause, install \
@@ -312,7 +357,8 @@ impl EnvironmentFile {
         if self.is_default && is_needless {
             return Ok(Stored::default());
         }
-        entry.store(client, snapshot)
+        entry.upload(client, &snapshot)?;
+        snapshot.store(client)
     }
 }
 
@@ -396,14 +442,8 @@ impl Build<'_> {
             copy: self.copy,
             original: root,
         };
-        let mut snapshot = snapshot::take(
-            entry,
-            self.tools,
-            &site,
-            &BTreeSet::new(),
-            Some(copied),
-            &[],
-        )?;
+        let mut snapshot =
+            snapshot::take(entry, self.tools, &site, &Files::new(), Some(copied), &[])?;
         if let Some(pip) = &mut snapshot.lock.pip {
             pip.wheels.extend(public);
         }
@@ -469,12 +509,17 @@ impl Build<'_> {
         if !conda.constraints.is_empty() {
             args.extend(["--constraint", &constraints]);
         }
+        let exclusions = conda.exclusions();
+        args.extend(exclusions.iter().map(String::as_str));
+
+        // uv prefers the versions that its output file already has.
+        let preferred = self.tools.write("preferred.txt", self.preferred)?;
+        args.extend(["--output-file", &preferred]);
         let compiled = self.uv(dir, &args)?;
         let name_of = |line: &str| line.split_once("==").map(|(name, _)| name.to_owned());
         let mut lines: Vec<_> = compiled
             .lines()
-            .filter(|line| !line.is_empty() && *line != DEFAULT_INDEX)
-            .filter(|line| name_of(line).is_none_or(|name| !conda.provided.contains(&name)))
+            .filter(|line| !line.is_empty() && !line.starts_with('#') && *line != DEFAULT_INDEX)
             .collect();
 
         // With any option, a package may differ from PyPI's. Only its files can tell.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::Path;
 
 use mesh30k_native::environment::{LocalTools, PythonVersion, Wheel};
 use mesh30k_native::remove_tree;
@@ -15,8 +16,10 @@ use super::installed::{Origin, Package, Site, expand_tags};
 
 /// Hosts may lack the address or the credentials of any other index.
 const PUBLIC_FILES: &str = "https://files.pythonhosted.org/";
-/// A larger package is not downloaded for a comparison. Its wheel's tags must match.
-const COMPARED_BYTES_MAX: u64 = 32 << 20;
+
+/// Whether an installed package equals a wheel, by a hash of its files and of the wheel's address. So
+/// a large wheel is downloaded only once for an environment.
+pub(super) type Verdicts = BTreeMap<String, bool>;
 
 /// The wheels of one version of a package.
 #[derive(Deserialize)]
@@ -126,10 +129,12 @@ impl<'a> Index<'a> {
     }
 
     /// Returns the entries of a lock file for the `packages` that PyPI has as they are installed.
+    /// Replaces the earlier `verdicts`.
     pub(super) fn find_equal(
         &self,
         site: &Site<'_>,
         packages: &[Package],
+        verdicts: &mut Verdicts,
     ) -> Result<Vec<Wheel>, Failure> {
         let candidates: BTreeMap<_, _> = packages
             .iter()
@@ -140,9 +145,9 @@ impl<'a> Index<'a> {
             .values()
             .map(|package| format!("{}=={}", package.name, package.version));
 
-        let mut equal = Vec::new();
-        let mut small = Vec::new();
-        let mut urls = Vec::new();
+        let own_dir = site.prefix.join(&site.dir);
+        let mut compared = Vec::new();
+        let mut downloads = Vec::new();
         for release in self.look_up(pins.collect())? {
             let Some(&package) = candidates.get(release.name.as_str()) else {
                 continue;
@@ -150,33 +155,30 @@ impl<'a> Index<'a> {
             let Some(url) = release.url_of(package) else {
                 continue;
             };
-            let stamps = package.files.keys().filter_map(|it| site.listing.get(it));
-            if stamps.map(|stamp| stamp.bytes).sum::<u64>() <= COMPARED_BYTES_MAX {
-                urls.push(format!("{} @ {url}", release.name));
-                small.push((package, release.locked()));
-            } else {
-                equal.push(release.locked());
+            let own = digest(site, package, url, &own_dir);
+            if !verdicts.contains_key(&own) {
+                downloads.push(format!("{} @ {url}", release.name));
             }
-        }
-        if small.is_empty() {
-            return Ok(equal);
+            compared.push((package, url.to_owned(), own, release.locked()));
         }
 
         let target = self.tools.dir().join("compared");
         remove_tree(&target)?;
-        let option = format!("--target={}", target.display());
-        self.uv_pip(&["install", "--no-compile-bytecode", &option, "-r"], &urls)?;
-        for (package, wheel) in small {
-            // Each installer adds its own records.
-            let is_compared =
-                |name: &&str| !name.contains(".dist-info/") || name.ends_with("/METADATA");
-            let is_equal = |name: &str| {
-                let own = fs::read(site.prefix.join(&site.dir).join(name));
-                own.is_ok_and(|own| fs::read(target.join(name)).is_ok_and(|public| own == public))
-            };
-            let names = package.files.keys();
-            let names = names.filter_map(|path| path.strip_prefix(&site.dir));
-            if names.filter(is_compared).all(is_equal) {
+        if !downloads.is_empty() {
+            let option = format!("--target={}", target.display());
+            self.uv_pip(
+                &["install", "--no-compile-bytecode", &option, "-r"],
+                &downloads,
+            )?;
+        }
+
+        let earlier = std::mem::take(verdicts);
+        let mut equal = Vec::new();
+        for (package, url, own, wheel) in compared {
+            let known = earlier.get(&own).copied();
+            let is_equal = known.unwrap_or_else(|| digest(site, package, &url, &target) == own);
+            verdicts.insert(own, is_equal);
+            if is_equal {
                 equal.push(wheel);
             }
         }
@@ -192,4 +194,20 @@ impl<'a> Index<'a> {
         self.tools
             .uv(&[["pip"].as_slice(), command, &options].concat())
     }
+}
+
+/// Hashes a wheel's `url`, and what `dir` has under the names of the files of `package`.
+fn digest(site: &Site<'_>, package: &Package, url: &str, dir: &Path) -> String {
+    let names = package.files.keys();
+    let names = names.filter_map(|path| path.strip_prefix(&site.dir));
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(url.as_bytes());
+
+    // Each installer adds its own records.
+    for name in names.filter(|it| !it.contains(".dist-info/") || it.ends_with("/METADATA")) {
+        let content = fs::read(dir.join(name)).ok();
+        let hash = content.map(|content| blake3::hash(&content));
+        hasher.update(format!("{name:?} {hash:?}").as_bytes());
+    }
+    hasher.finalize().to_string()
 }

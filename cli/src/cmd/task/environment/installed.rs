@@ -16,7 +16,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use url::Url;
 
-use super::conda::CONDA_META;
+use super::conda::{CONDA_META, Files};
 use crate::cmd::task::input::tree::is_environment;
 use crate::files::read_if_present;
 
@@ -37,8 +37,8 @@ const STANDARD_DIRS: [&str; 5] = ["bin/", "etc/", "include/", "lib/", "share/"];
 /// final slash.
 pub(super) type Listing = BTreeMap<String, Stamp>;
 
-/// The directory of a virtual or conda environment.
-#[derive(Debug, PartialEq, Eq)]
+/// The directory of a virtual or conda environment, or another one below which packages are.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Prefix {
     /// It is canonical.
     pub(super) dir: PathBuf,
@@ -51,12 +51,14 @@ pub(super) struct Site<'a> {
     /// The `site-packages` directory, with a final slash.
     pub(super) dir: String,
     pub(super) listing: Listing,
+    /// Whether the prefix is not sent as a whole. The listing then has only the packages.
+    pub(super) is_shared: bool,
 }
 
 /// What changes when a file does.
 #[derive(Clone, Copy)]
 pub(super) struct Stamp {
-    pub(super) bytes: u64,
+    bytes: u64,
     modified: (i64, i64),
 }
 
@@ -111,27 +113,51 @@ impl Prefix {
         found.next().filter(|_| found.next().is_none())
     }
 
-    /// Returns whether Python also sees the packages of the interpreter that created this one.
-    pub(super) fn inherits_packages(&self) -> bool {
-        let settings = fs::read_to_string(self.dir.join(PYVENV)).unwrap_or_default();
-        settings.lines().any(|line| {
-            line == "include-system-site-packages = true" || line.starts_with("extends-environment")
-        })
+    /// Returns a value from the `pyvenv.cfg` of a virtual environment.
+    pub(super) fn setting(&self, name: &str) -> Option<String> {
+        let settings = fs::read_to_string(self.dir.join(PYVENV)).ok()?;
+        let mut pairs = settings.lines().filter_map(|line| line.split_once('='));
+        let (_, value) = pairs.find(|(key, _)| key.trim() == name)?;
+        Some(value.trim().to_owned())
     }
 
-    /// Lists the environment's Python. Returns `None` if it has none.
-    pub(super) fn site(&self) -> Result<Option<Site<'_>>> {
-        let interpreter = self.dir.join("bin/python");
-        if self.dir.join(CONDA_META).is_dir() && !interpreter.exists() {
-            return Ok(None);
-        }
-        let site_dir = |python: PythonVersion| format!("lib/python{python}/site-packages/");
+    /// Returns the version of Python for which the environment has packages.
+    pub(super) fn python(&self) -> Option<PythonVersion> {
         let has_site = |python: &PythonVersion| self.dir.join(site_dir(*python)).is_dir();
 
         // The interpreter may be a copy, or a link to a Python that has been upgraded.
         let mut versions = (0..=u8::MAX).map(|minor| PythonVersion { minor });
-        let python = python_version(&interpreter).filter(has_site);
-        let Some(python) = python.or_else(|| versions.rfind(has_site)) else {
+        let python = python_version(&self.dir.join("bin/python")).filter(has_site);
+        python.or_else(|| versions.rfind(has_site))
+    }
+
+    /// Lists the packages in the directory `dir` of a prefix that also holds other things, such as
+    /// `~/.local`.
+    pub(super) fn shared_site(&self, python: PythonVersion, dir: &str) -> Result<Site<'_>> {
+        let mut site = Site {
+            prefix: &self.dir,
+            python,
+            dir: dir.to_owned(),
+            listing: self.list(&[dir])?,
+            is_shared: true,
+        };
+        let packages = site.packages(&Files::new())?;
+        for name in packages.into_iter().flat_map(|it| it.files.into_keys()) {
+            if !name.starts_with(dir)
+                && let Ok(metadata) = self.dir.join(&name).symlink_metadata()
+            {
+                site.listing.insert(name, Stamp::of(&metadata));
+            }
+        }
+        Ok(site)
+    }
+
+    /// Lists the environment's Python. Returns `None` if it has none.
+    pub(super) fn site(&self) -> Result<Option<Site<'_>>> {
+        if self.dir.join(CONDA_META).is_dir() && !self.dir.join("bin/python").exists() {
+            return Ok(None);
+        }
+        let Some(python) = self.python() else {
             bail!(
                 "it has no lib/python3.N/site-packages; hosts provide only the standard CPython 3"
             );
@@ -142,6 +168,7 @@ impl Prefix {
             python,
             dir: site_dir(python),
             listing: self.listing()?,
+            is_shared: false,
         }))
     }
 
@@ -171,7 +198,7 @@ impl Prefix {
     }
 
     /// Lists the directories `tops`, which need not exist.
-    fn list(&self, tops: &[&str]) -> io::Result<Listing> {
+    pub(super) fn list(&self, tops: &[&str]) -> io::Result<Listing> {
         let is_conda = self.dir.join(CONDA_META).is_dir();
         let mut listing = Listing::new();
         let mut pending: Vec<_> = tops.iter().copied().map(str::to_owned).collect();
@@ -205,6 +232,10 @@ impl Prefix {
         }
         Ok(listing)
     }
+}
+
+fn site_dir(python: PythonVersion) -> String {
+    format!("lib/python{python}/site-packages/")
 }
 
 fn belongs_to_tool(path: &str, is_conda: bool) -> bool {
@@ -272,20 +303,29 @@ pub(super) fn record_hash(content: &[u8]) -> String {
 }
 
 impl Site<'_> {
-    /// Returns the patch release with which a virtual environment was created.
+    /// Returns the patch release with which a virtual environment was created, or that of an
+    /// installation of Python.
     pub(super) fn python_patch(&self) -> Option<u8> {
-        let settings = fs::read_to_string(self.prefix.join(PYVENV)).ok()?;
+        let prefix = Prefix {
+            dir: self.prefix.to_owned(),
+        };
         // venv writes `version`, and uv and virtualenv write `version_info`.
-        let version = settings.lines().find_map(|line| {
-            let (key, value) = line.split_once(" = ")?;
-            matches!(key, "version" | "version_info").then_some(value)
-        })?;
-        let rest = version.strip_prefix(&format!("{}.", self.python))?;
-        rest.split('.').next()?.parse().ok()
+        let version = prefix.setting("version");
+        if let Some(version) = version.or_else(|| prefix.setting("version_info")) {
+            let rest = version.strip_prefix(&format!("{}.", self.python))?;
+            return rest.split('.').next()?.parse().ok();
+        }
+
+        // conda installs its own Python.
+        let header = format!("include/python{}/patchlevel.h", self.python);
+        let header = Some(self.prefix.join(header)).filter(|_| self.is_shared)?;
+        let text = fs::read_to_string(header).ok()?;
+        let (_, rest) = text.split_once("#define PY_MICRO_VERSION")?;
+        rest.split_whitespace().next()?.parse().ok()
     }
 
     /// Returns the packages that have a `RECORD`, except those among conda's files.
-    pub(super) fn packages(&self, of_conda: &BTreeSet<String>) -> Result<Vec<Package>> {
+    pub(super) fn packages(&self, of_conda: &Files) -> Result<Vec<Package>> {
         let mut packages: BTreeMap<String, Package> = BTreeMap::new();
         for path in self.listing.keys() {
             let inner = path.strip_prefix(&self.dir).unwrap_or_default();
@@ -293,7 +333,7 @@ impl Site<'_> {
                 continue;
             };
             // pip leaves names with a tilde after an interrupted upgrade.
-            if stem.contains(['/', '~']) || of_conda.contains(path) {
+            if stem.contains(['/', '~']) || of_conda.contains_key(path) {
                 continue;
             }
 

@@ -11,18 +11,21 @@ use anyhow::{Context as _, Result};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_native::environment::{
-    LocalTools, Lock, PipLock, Wheel, glibc_minor, without_credentials,
+    Changes, LocalTools, Lock, PipLock, Wheel, glibc_minor, platform, without_credentials,
 };
-use mesh30k_types::blob::BlobRef;
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+use mesh30k_types::native::{Environment, EnvironmentKind};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::Stored;
 use super::cache::Entry;
-use super::conda::Records;
+use super::changes::Conda;
+use super::conda::{Files, Records};
 use super::editable::{self, Editable};
 use super::index::Index;
 use super::installed::{Origin, Package, Prefix, Site, record_hash};
+use super::interpreter::Interpreter;
 use super::wheel::WheelWriter;
 use crate::cmd::task::input::tree::{Omissions, Reason, first_omitted, summary};
 use crate::output::note;
@@ -77,60 +80,134 @@ struct Packer<'a> {
     snapshot: Snapshot,
 }
 
+/// Stores an environment. `has_system_packages` says whether its Python also sees those.
 pub(super) fn store_installed(
     client: &ApiClient,
     prefix: &Prefix,
+    has_system_packages: bool,
     requested: &[PathBuf],
 ) -> Result<Stored> {
-    let shown = prefix.dir.display();
-    note(format_args!("using the packages in {shown}"));
-    if prefix.inherits_packages() {
-        note(format_args!(
-            "warning: the job lacks the packages that {shown} inherits from another Python; \
-             install those that it needs in this environment"
-        ));
-    }
-
+    note(format_args!(
+        "using the packages in {}",
+        prefix.dir.display()
+    ));
     let entry = Entry::open(Hash::of(prefix.dir.as_os_str().as_encoded_bytes()))?;
     let site = prefix.site()?;
     let listing = match &site {
         Some(site) => &site.listing,
         None => &prefix.listing()?,
     };
-    let snapshot = entry.get_or_take(prefix.fingerprint(listing, requested)?, || {
-        let conda = Records::read(&prefix.dir)?;
-        let mut snapshot = match &site {
-            Some(site) => take(
-                &entry,
-                &entry.tools(Vec::new())?,
-                site,
-                &conda.files,
-                None,
-                requested,
-            )?,
-            None => {
-                let problem = "no conda package has it; to send it, add Python to the environment";
-                let loose = listing.keys().filter(|it| !conda.files.contains(*it));
-                let omitted =
-                    loose.map(|it| (prefix.dir.join(it), Reason::Unsupported(problem.to_owned())));
-                Snapshot {
-                    omitted: omitted.collect(),
-                    ..Snapshot::default()
-                }
-            }
-        };
+    let mut snapshot = entry.get_or_take(prefix.fingerprint(listing, requested)?, || {
+        let records = Records::read(&prefix.dir)?;
+        let mut snapshot = Snapshot::default();
+        if let Some(site) = &site {
+            let tools = entry.tools(Vec::new())?;
+            snapshot = take(&entry, &tools, site, &records.files, None, requested)?;
+        }
         entry.remove_tools()?;
+        if records.packages.is_empty() {
+            return Ok(snapshot);
+        }
+
+        let conda = Conda {
+            prefix: &prefix.dir,
+            records: &records,
+            listing,
+            has_python: site.is_some(),
+            requested,
+        };
+        if let Some(changes) = conda.pack_changes(&entry.wheel_path(Changes::NAME))? {
+            snapshot.lock.changes = Some(changes.hash);
+            snapshot.wheels.insert(Changes::NAME.to_owned(), changes);
+        }
 
         // Without wheels, a host of a conda environment needs no uv.
-        let has_conda = !conda.packages.is_empty();
-        snapshot
-            .lock
-            .pip
-            .take_if(|pip| has_conda && pip.wheels.is_empty());
-        snapshot.lock.conda = conda.packages;
+        snapshot.lock.pip.take_if(|pip| pip.wheels.is_empty());
+        snapshot.lock.conda = records.packages;
         Ok(snapshot)
     })?;
-    entry.store(client, snapshot)
+
+    if let Some(pip) = &mut snapshot.lock.pip {
+        pip.has_system_packages = has_system_packages;
+    }
+    entry.upload(client, &snapshot)?;
+    snapshot.store(client)
+}
+
+/// Stores all packages of an interpreter as one environment. None of its layers is conda's.
+pub(super) fn store_layers(
+    client: &ApiClient,
+    python: &Interpreter,
+    requested: &[PathBuf],
+) -> Result<Stored> {
+    let mut all = Snapshot::default();
+    let mut pip = PipLock {
+        python: python.version,
+        python_patch_min: 0,
+        python_patch: None,
+        has_system_packages: python.has_system_packages,
+        wheels: Vec::new(),
+    };
+
+    for layer in &python.layers {
+        let dir = layer.dir();
+        note(format_args!("using the packages in {}", dir.display()));
+        let entry = Entry::open(Hash::of(dir.as_os_str().as_encoded_bytes()))?;
+        let site = layer.prefix.shared_site(python.version, &layer.site)?;
+        let fingerprint = layer.prefix.fingerprint(&site.listing, requested)?;
+        let mut own = entry.get_or_take(fingerprint, || {
+            let tools = entry.tools(Vec::new())?;
+            take(&entry, &tools, &site, &Files::new(), None, requested)
+        })?;
+        entry.remove_tools()?;
+
+        // Python imports a package from the first layer that has it.
+        let is_new = |name: &String| pip.wheels.iter().all(|wheel| wheel.name != *name);
+        own.wheels.retain(|name, _| is_new(name));
+        entry.upload(client, &own)?;
+        if let Some(mut added) = own.lock.pip {
+            added.wheels.retain(|wheel| is_new(&wheel.name));
+            pip.wheels.extend(added.wheels);
+            pip.python_patch_min = pip.python_patch_min.max(added.python_patch_min);
+            pip.python_patch = pip.python_patch.or(added.python_patch);
+        }
+        all.wheels.extend(own.wheels);
+        all.glibc_minor = all.glibc_minor.max(own.glibc_minor);
+        all.editable.extend(own.editable);
+        all.omitted.extend(own.omitted);
+    }
+    all.lock.pip = Some(pip);
+    all.store(client)
+}
+
+impl Snapshot {
+    /// Stores the lock file, and the listing of the wheels. The node must have those already.
+    pub(super) fn store(self, client: &ApiClient) -> Result<Stored> {
+        let lock = client.put_blob_bytes(&self.lock.to_bytes()?)?;
+        let mut wheels = None;
+        if !self.wheels.is_empty() {
+            let entries = self.wheels.into_iter();
+            let entries = entries.map(|(name, blob)| (name, TreeEntry::File(blob)));
+            wheels = Some(client.put_blob_bytes(&Tree::new(entries.collect())?.to_bytes())?);
+        }
+
+        let kind = if self.lock.conda.is_empty() {
+            EnvironmentKind::Python
+        } else {
+            EnvironmentKind::Conda
+        };
+        Ok(Stored {
+            environment: Some(Environment {
+                kind,
+                platform: platform(),
+                lock,
+                wheels,
+                glibc_minor: self.glibc_minor,
+            }),
+            editable: self.editable,
+            omitted: self.omitted,
+        })
+    }
 }
 
 /// Returns the snapshot of the Python packages in `site`, except for the files `of_conda`. The
@@ -139,7 +216,7 @@ pub(super) fn take(
     entry: &Entry,
     tools: &LocalTools,
     site: &Site<'_>,
-    of_conda: &BTreeSet<String>,
+    of_conda: &Files,
     copied: Option<Copied<'_>>,
     requested: &[PathBuf],
 ) -> Result<Snapshot> {
@@ -149,12 +226,15 @@ pub(super) fn take(
     let mut wheels = Vec::new();
     if packages.iter().any(|it| it.origin == Origin::Index) {
         note("asking PyPI which of your packages the hosts can download");
-        match Index::new(tools, site.python).and_then(|index| index.find_equal(site, &packages)) {
+        let compared = entry.with_verdicts(|verdicts| {
+            Index::new(tools, site.python)?.find_equal(site, &packages, verdicts)
+        })?;
+        match compared {
             Ok(public) => wheels = public,
             Err(failure) => {
                 snapshot.lifetime = Some(LIFETIME_WITHOUT_INDEX);
                 snapshot.notices.push(format!(
-                    "warning: all packages are sent from this machine, because PyPI could not \
+                    "all packages are sent from this machine, because PyPI could not \
                      be asked for them within the last hour: {}",
                     failure.detail
                 ));
@@ -192,6 +272,7 @@ pub(super) fn take(
         python_patch_min: patches.max().unwrap_or(0),
         // The user has not chosen the Python with which a copy was built.
         python_patch: site.python_patch().filter(|_| copied.is_none()),
+        has_system_packages: false,
         wheels,
     });
     Ok(snapshot)
@@ -202,7 +283,7 @@ impl Packer<'_> {
     fn pack_loose_files(
         &mut self,
         packages: &[Package],
-        of_conda: &BTreeSet<String>,
+        of_conda: &Files,
     ) -> Result<Option<Wheel>> {
         let site = self.site;
         let owned: BTreeSet<_> = packages.iter().flat_map(|it| it.files.keys()).collect();
@@ -215,7 +296,7 @@ impl Packer<'_> {
         let files: BTreeMap<_, _> = site
             .listing
             .keys()
-            .filter(|path| !owned.contains(path) && !of_conda.contains(*path))
+            .filter(|path| !owned.contains(path) && !of_conda.contains_key(*path))
             .filter(|path| !clones.iter().any(|dir| Path::new(path).starts_with(dir)))
             .map(|path| (path.clone(), String::new()))
             .collect();
@@ -226,10 +307,19 @@ impl Packer<'_> {
             return Ok(None);
         }
 
+        // Each layer of an interpreter may have such files.
+        let mut name = LOOSE_FILES.to_owned();
+        if site.is_shared {
+            let dir = site.prefix.join(&site.dir);
+            name = format!(
+                "{name}-{}",
+                Hash::of(dir.as_os_str().as_encoded_bytes()).short()
+            );
+        }
         let package = Package {
-            name: LOOSE_FILES.to_owned(),
+            name: name.clone(),
             version: "0".to_owned(),
-            stem: format!("{}-0", LOOSE_FILES.replace('-', "_")),
+            stem: format!("{}-0", name.replace('-', "_")),
             origin: Origin::Direct,
             python_patch_min: 0,
             tags: BTreeSet::new(),
@@ -237,7 +327,7 @@ impl Packer<'_> {
         };
         generated.insert(
             format!("{}.dist-info/METADATA", package.stem),
-            format!("Metadata-Version: 2.1\nName: {LOOSE_FILES}\nVersion: 0\n").into_bytes(),
+            format!("Metadata-Version: 2.1\nName: {name}\nVersion: 0\n").into_bytes(),
         );
         let packed = self.pack(&package, &generated);
         packed
@@ -465,7 +555,7 @@ mod tests {
         let fingerprint = prefix.fingerprint(&site.listing, requested).unwrap();
         entry
             .get_or_take(fingerprint, || {
-                take(&entry, &tools, &site, &BTreeSet::new(), None, requested)
+                take(&entry, &tools, &site, &Files::new(), None, requested)
             })
             .unwrap()
     }
@@ -547,7 +637,7 @@ mod tests {
             sh(dir.path(), &script);
             let prefix = Prefix::at(dir.path()).unwrap();
             let site = prefix.site().unwrap().unwrap();
-            let package = site.packages(&BTreeSet::new()).unwrap().remove(0);
+            let package = site.packages(&Files::new()).unwrap().remove(0);
             assert_eq!(site.is_modified(&package), edited.is_some());
 
             let entry = Entry::open_in(&dir.path().join("cache"), Hash::of(b"")).unwrap();

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use mesh30k_ledger::types::Hash;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,25 @@ pub struct Lock {
     /// In the order of installation.
     pub conda: Vec<CondaPackage>,
     pub pip: Option<PipLock>,
+    /// The hash of a tar archive with the requester's changes to the conda packages. It is among the
+    /// environment's `wheels`, under the name [`Changes::NAME`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changes: Option<Hash>,
+}
+
+/// The format of [`Lock::changes`]. The archive has the changed files, and two lists of paths that
+/// each end with NUL. All paths are relative to the prefix.
+pub struct Changes;
+
+impl Changes {
+    /// No package has this name, because a normalised name has no dot.
+    pub const NAME: &str = "changes.tar";
+    /// Lists the deleted files.
+    pub const DELETED: &str = ".mesh30k-deleted";
+    /// Lists the files in which the host replaces [`Self::PLACEHOLDER`] with its prefix.
+    pub const RELOCATED: &str = ".mesh30k-relocated";
+    /// Stands for the prefix.
+    pub const PLACEHOLDER: &str = "@MESH30K_PREFIX@";
 }
 
 /// An archive in a conda channel. Its address has no credentials.
@@ -32,9 +52,14 @@ pub struct PipLock {
     /// The oldest patch release of that Python which all wheels accept.
     #[serde(default)]
     pub python_patch_min: u8,
-    /// The patch release in the requester's virtual environment. A host with another one warns.
+    /// The patch release in the requester's environment. A host uses it if it has it or can install
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub python_patch: Option<u8>,
+    /// Whether the requester's Python also sees the packages of its Linux distribution. The job then
+    /// sees the host's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_system_packages: bool,
     pub wheels: Vec<Wheel>,
 }
 
@@ -174,6 +199,7 @@ impl PipLock {
             python,
             python_patch_min: 0,
             python_patch: None,
+            has_system_packages: false,
             wheels: wheels.collect::<Result<_, LockError>>()?,
         })
     }
@@ -267,7 +293,7 @@ mod tests {
             };
             is_accepted(&Lock {
                 conda: vec![package],
-                pip: None,
+                ..Lock::default()
             })
         };
         assert!(accepts(
@@ -292,8 +318,8 @@ mod tests {
     proptest! {
         #[test]
         fn accepted_wheel_is_one_pinned_requirement(name in "[a-f./ \n@$#-]{0,4}", version in "[0-9. ;\n*/]{0,4}") {
-            let pip = PipLock { python: PYTHON, python_patch_min: 0, python_patch: None, wheels: vec![Wheel { name, version, sha256: vec!["a".repeat(64)], is_sent: false }] };
-            if is_accepted(&Lock { conda: Vec::new(), pip: Some(pip.clone()) }) {
+            let pip = PipLock { python: PYTHON, python_patch_min: 0, python_patch: None, has_system_packages: false, wheels: vec![Wheel { name, version, sha256: vec!["a".repeat(64)], is_sent: false }] };
+            if is_accepted(&Lock { pip: Some(pip.clone()), ..Lock::default() }) {
                 let file = pip.requirements_file();
                 prop_assert!(!file.contains(['/', '@', '$', '*', ';', '#']));
                 prop_assert_eq!(PipLock::of_compiled(PYTHON, &file).unwrap(), pip);

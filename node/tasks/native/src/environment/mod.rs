@@ -51,7 +51,7 @@ use self::cache::Cache;
 pub use self::cache::{CacheLease, Caches, Prefix};
 pub use self::glibc::glibc_minor;
 pub use self::local::LocalTools;
-pub use self::lock::{CondaPackage, Lock, LockError, PipLock, PythonVersion, Wheel};
+pub use self::lock::{Changes, CondaPackage, Lock, LockError, PipLock, PythonVersion, Wheel};
 pub use self::manifest::Manifest;
 pub use self::owner::without_credentials;
 use self::owner::{Manager, Owner};
@@ -60,10 +60,15 @@ use self::session::Session;
 use crate::protocol::TreeSource;
 use crate::runner::Runner;
 
+/// The variable that lists the Python packages which the requester has, and has not sent. A part that
+/// imports one fails, unless it has the same version. `linux/packages.py` describes the format.
+pub const UNSENT_VARIABLE: &str = "MESH30K_UNSENT_PACKAGES";
+/// The variable that lists the R libraries among a job's files, separated by colons.
+pub const R_LIBRARIES_VARIABLE: &str = "MESH30K_R_LIBRARIES";
 /// Maximum number of concurrent resolutions. Further ones wait.
 const RESOLUTIONS_MAX: usize = 2;
-/// Maximum size of the package indexes that one resolution downloads, in bytes.
-const INDEX_BYTES_MAX: u64 = 4 << 30;
+/// Maximum size of the indexes and the packages that one resolution downloads, in bytes.
+const INDEX_BYTES_MAX: u64 = 32 << 30;
 
 /// Resolves, builds and caches environments. Clones share the same state.
 #[derive(Clone)]
@@ -189,11 +194,11 @@ impl Environments {
             )
             .await?;
 
-            if let (Some(pip), Some(wheels)) = (&lock.pip, wheels) {
+            if let Some(wheels) = wheels {
                 // `trees` keeps the wheels in the blob store, so it must live until they are copied.
                 let read = tokio::task::spawn_blocking(move || (trees(&wheels.hash), trees));
                 let (wheels, _trees) = read.await.map_err(io::Error::other)?;
-                build::copy_wheels(&session, pip, &wheels?, this.cache.quota_bytes()).await?;
+                build::copy_sent(&session, &lock, &wheels?, this.cache.quota_bytes()).await?;
             }
 
             build::install(&session, &lock).await

@@ -6,10 +6,11 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::Exit;
 use serde::Deserialize;
 
+use super::cache;
 use super::lock::{CondaPackage, Lock, PipLock, PythonVersion};
 use super::manifest::Manifest;
 use super::owner::{Manager, without_credentials};
-use super::session::{DEFAULT_CHANNEL, Session, system_python, tool_failure};
+use super::session::{DEFAULT_CHANNEL, PACKAGES, Session, system_python, tool_failure};
 use crate::runner::ToolOutput;
 
 /// Maximum duration of one call of a tool.
@@ -17,31 +18,29 @@ pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The Python of a requirements file, if neither the client nor the system names one.
 const DEFAULT_PYTHON: PythonVersion = PythonVersion { minor: 12 };
 const CONTEXT: &str = "cannot resolve the environment";
+/// Prints the constraints for the conda packages in a directory.
+const PROVIDED: &str = include_str!("provided.py");
 
 /// The conda packages of an environment, and what they mean for its Python requirements.
 #[derive(Debug, Default)]
 pub struct CondaSolution {
     pub packages: Vec<CondaPackage>,
     pub python: Option<PythonVersion>,
-    /// The normalised names of the Python libraries among the packages.
-    pub provided: Vec<String>,
-    /// A constraints file that keeps their versions.
+    /// A constraints file that keeps the Python distributions in the packages. It is empty if the
+    /// environment has no Python requirements.
     pub constraints: String,
 }
 
 impl CondaSolution {
-    fn of(records: &[Record]) -> Self {
-        let python = records.iter().find(|record| record.name == "python");
-        let packages = records.iter().map(|record| CondaPackage {
-            url: without_credentials(&record.url),
-            sha256: record.sha256.clone(),
-        });
-        Self {
-            packages: packages.collect(),
-            python: python.and_then(|record| record.version.parse().ok()),
-            provided: records.iter().filter_map(Record::python_name).collect(),
-            constraints: records.iter().filter_map(Record::constraint).collect(),
-        }
+    /// Returns the options with which `uv pip compile` leaves out what conda provides.
+    pub fn exclusions(&self) -> Vec<String> {
+        let names = self
+            .constraints
+            .lines()
+            .filter_map(|it| it.split(' ').next());
+        names
+            .map(|name| format!("--no-emit-package={name}"))
+            .collect()
     }
 }
 
@@ -77,25 +76,9 @@ struct Record {
 }
 
 impl Record {
-    /// Returns the normalised name of a Python library. Conda's name is nearly always the one on
-    /// PyPI.
-    fn python_name(&self) -> Option<String> {
-        let needs_python = self
-            .depends
-            .iter()
-            .any(|spec| spec.split(' ').next() == Some("python"));
-        (needs_python && !self.name.starts_with('_')).then(|| self.name.replace(['_', '.'], "-"))
-    }
-
-    /// Returns a pip constraint, unless pip might read the version differently.
-    fn constraint(&self) -> Option<String> {
-        let is_numeric = self
-            .version
-            .split('.')
-            .all(|number| number.parse::<u64>().is_ok());
-        self.python_name()
-            .filter(|_| is_numeric)
-            .map(|name| format!("{name}=={}\n", self.version))
+    fn needs_python(&self) -> bool {
+        let mut names = self.depends.iter().map(|it| it.split([' ', '=', '<', '>']));
+        names.any(|mut words| words.next() == Some("python"))
     }
 }
 
@@ -107,8 +90,8 @@ pub(super) async fn lock(
     if manifest.conda.is_empty() {
         let python = python.or_else(system_python).unwrap_or(DEFAULT_PYTHON);
         return Ok(Lock {
-            conda: Vec::new(),
             pip: Some(solve_pip(session, &manifest, python, &CondaSolution::default()).await?),
+            ..Lock::default()
         });
     }
 
@@ -127,6 +110,7 @@ pub(super) async fn lock(
     Ok(Lock {
         conda: conda.packages,
         pip,
+        changes: None,
     })
 }
 
@@ -134,6 +118,73 @@ pub(super) async fn solve_conda(
     session: &Session,
     manifest: &Manifest,
 ) -> Result<CondaSolution, Failure> {
+    let records = conda_records(session, manifest).await?;
+    let python = records.iter().find(|record| record.name == "python");
+    let python = python.and_then(|record| record.version.parse().ok());
+
+    let mut constraints = String::new();
+    if let Some(python) = python.filter(|_| !manifest.pip.is_empty()) {
+        constraints = Box::pin(constraints_of(session, &records, python))
+            .await
+            .map_err(|failure| failure.context(CONTEXT))?;
+    }
+
+    let packages = records.into_iter().map(|record| CondaPackage {
+        url: without_credentials(&record.url),
+        sha256: record.sha256,
+    });
+    Ok(CondaSolution {
+        packages: packages.collect(),
+        python,
+        constraints,
+    })
+}
+
+/// Downloads the Python libraries among `records`, and returns the constraints that keep them. Only
+/// a package's own metadata says what it provides: conda's `pytorch` is PyPI's `torch`.
+async fn constraints_of(
+    session: &Session,
+    records: &[Record],
+    python: PythonVersion,
+) -> Result<String, Failure> {
+    const READER: &str = "./reader";
+    const DOWNLOADED: &str = "./downloaded";
+    const LIST: &str = "libraries.txt";
+    const WHEELS: &str = "provided";
+
+    let libraries = records.iter().filter(|record| record.needs_python());
+    let urls: String = libraries.map(|it| format!("{}\n", it.url)).collect();
+    if urls.is_empty() {
+        return Ok(String::new());
+    }
+
+    // A project's build may have left anything under these names.
+    for name in [READER, DOWNLOADED, LIST, WHEELS, PACKAGES] {
+        cache::remove(session.dir.join(name)).await?;
+    }
+    let version = system_python().unwrap_or(python).to_string();
+    let reader = session.trusted_python(&version, READER).await?;
+
+    session.write(LIST, &format!("@EXPLICIT\n{urls}")).await?;
+    let mut download = vec!["create", "--yes", "--download-only"];
+    download.extend(["--prefix", DOWNLOADED, "--file", LIST]);
+    session.download(Manager::Micromamba, &download).await?;
+
+    let args = [&reader, "-I", "-c", PROVIDED, PACKAGES, WHEELS];
+    let output = session.offline("/usr/bin/env".into(), &args).await?;
+    for name in [READER, LIST, PACKAGES] {
+        cache::remove(session.dir.join(name)).await?;
+    }
+    if output.exit != Exit::Code(0) {
+        return Err(Failure::failed(format!(
+            "cannot read the conda packages: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        )));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+async fn conda_records(session: &Session, manifest: &Manifest) -> Result<Vec<Record>, Failure> {
     let mut args = vec![
         "create",
         "--yes",
@@ -159,7 +210,7 @@ pub(super) async fn solve_conda(
         Ok(Solution {
             actions: Some(actions),
             ..
-        }) if has_succeeded => return Ok(CondaSolution::of(&actions.link)),
+        }) if has_succeeded => return Ok(actions.link),
         Ok(Solution {
             solver_problems,
             log_history,
@@ -212,13 +263,11 @@ async fn solve_pip(
     ];
     args.extend(["--python", &interpreter, "--python-version", &version]);
     args.extend((!conda.constraints.is_empty()).then_some("--constraint=constraints.txt"));
+    let exclusions = conda.exclusions();
+    args.extend(exclusions.iter().map(String::as_str));
     let output = session.online(Manager::Uv, &args).await?;
     let compiled = uv_stdout(&output).map_err(|failure| failure.context(CONTEXT))?;
-
-    let mut lock = PipLock::of_compiled(python, &compiled)?;
-    lock.wheels
-        .retain(|wheel| !conda.provided.contains(&wheel.name));
-    Ok(lock)
+    Ok(PipLock::of_compiled(python, &compiled)?)
 }
 
 /// Returns uv's stdout if it has succeeded. uv exits with 1 if there is no solution, and with 2

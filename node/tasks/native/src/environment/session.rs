@@ -22,7 +22,7 @@ const SYSTEM_DIRS: [&str; 2] = ["/usr/bin", "/usr/local/bin"];
 /// The tools' home directory and caches, relative to the session's directory.
 const HOME: &str = "home";
 /// The downloaded conda packages.
-const PACKAGES: &str = "packages";
+pub(super) const PACKAGES: &str = "packages";
 /// A failure shows this much of the end of a tool's messages, in bytes.
 const TAIL_BYTES_MAX: usize = 2_000;
 
@@ -196,7 +196,7 @@ pub(super) fn system_python() -> Option<PythonVersion> {
         .ok()
 }
 
-fn system_program(name: &str) -> Option<PathBuf> {
+pub(super) fn system_program(name: &str) -> Option<PathBuf> {
     let mut targets = SYSTEM_DIRS
         .iter()
         .filter_map(|dir| Path::new(dir).join(name).canonicalize().ok());

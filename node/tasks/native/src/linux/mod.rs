@@ -9,6 +9,7 @@
 //! - [`limits`] measures and limits what it uses.
 //! - [`files`] fills the workspace, and collects the output.
 //! - [`checkpoint`] takes snapshots of its files.
+//! - [`packages`] keeps it from using other packages than its submitter has.
 
 mod channel;
 mod checkpoint;
@@ -18,6 +19,7 @@ mod files;
 mod hold;
 mod init;
 mod limits;
+mod packages;
 mod processes;
 mod sandbox;
 pub(crate) mod server;

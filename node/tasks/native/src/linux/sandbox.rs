@@ -22,6 +22,7 @@ use super::channel::Channel;
 use super::checkpoint::Checkpointer;
 use super::confinement::bubblewrap::WORK_DIR;
 use super::confinement::exposure::{Exposure, Rule, Secrets};
+use super::confinement::offline::Attempts;
 use super::confinement::{image, working_dir};
 use super::files::log::Log;
 use super::files::workspace::Workspace;
@@ -31,7 +32,7 @@ use super::limits::cpu;
 use super::limits::disk::{self, Level, Ranking};
 use super::spawn::{Init, NotFound};
 use super::supervisor::{self, Ending, Files};
-use super::{hold, processes, user};
+use super::{hold, packages, processes, user};
 use crate::enforcement::Confinement;
 use crate::protocol::{self, ImageUse, Launch, NativeExecution};
 
@@ -59,6 +60,7 @@ pub(super) struct Sandbox {
     first: Launch,
     workspace: Workspace,
     init: Option<Init>,
+    attempts: Attempts,
     ranking: Ranking,
     /// Whether the last program ended by itself, within its limits.
     has_ended_normally: bool,
@@ -74,9 +76,10 @@ impl Sandbox {
             first: launch.clone(),
             workspace,
             init: None,
+            attempts: Attempts::default(),
             ranking,
             has_ended_normally: false,
-            warnings: Vec::from_iter(launch.environment_difference.clone()),
+            warnings: Vec::new(),
         })
     }
 
@@ -113,12 +116,14 @@ impl Sandbox {
                 let misplaced = place_work_dir(launch, &exposure, &mut self.workspace);
                 self.warnings.extend(misplaced);
                 let init = start_init(launch, &exposure, &mut self.workspace, host, channel)?;
+                self.attempts = Attempts::watch(launch, init.pid);
                 self.init.insert(init)
             }
         };
 
         let workspace = &mut self.workspace;
         workspace.fill(launch, channel)?;
+        let prepared = packages::prepare(launch, workspace)?;
         let meter = workspace.meter(launch)?;
         let log = |stream| Log::new(launch, stream, workspace.owner);
         let mut logs = [log(LogStream::Stdout)?, log(LogStream::Stderr)?];
@@ -141,7 +146,7 @@ impl Sandbox {
 
         let ending = match init.commands.find(launch, workspace) {
             Ok(path) => {
-                let program = init.spawn(launch, workspace, &path, &logs)?;
+                let program = init.spawn(&prepared, workspace, &path, &logs)?;
                 let ending =
                     supervisor::supervise(launch, channel, init, program, &mut logs, files);
 
@@ -154,7 +159,11 @@ impl Sandbox {
                         .as_ref()
                         .is_ok_and(|ending| ending.exit == Exit::Code(0)),
                 )?;
-                ending?
+
+                let mut ending = ending?;
+                let has_tried_network = self.attempts.take()?;
+                explain(launch, workspace, has_tried_network, &mut ending, stderr)?;
+                ending
             }
             Err(NotFound(name)) => {
                 let remedy = match launch.image {
@@ -218,6 +227,32 @@ impl Sandbox {
             .take()
             .map_or_else(processes::kill_all, |mut init| init.kill())
     }
+}
+
+/// Fails a part that has ignored the refusal of a package, and tells one that has failed without the
+/// network how to get it.
+fn explain(
+    launch: &Launch,
+    workspace: &Workspace,
+    has_tried_network: bool,
+    ending: &mut Ending,
+    stderr: &mut Log,
+) -> io::Result<()> {
+    if ending.exit == Exit::Code(0) && packages::has_refused(launch, workspace) {
+        ending.exit = Exit::Code(1);
+        stderr.append(
+            b"mesh30k: the job has failed, because it needed Python packages of yours that it lacks; --environment sends them\n",
+        )?;
+    }
+
+    // The node's own tools have a `work_dir`, and no such option.
+    let has_failed = !matches!(ending.exit, Exit::Code(0) | Exit::Stopped);
+    if has_failed && has_tried_network && launch.work_dir.is_none() {
+        stderr.append(
+            b"mesh30k: the job tried to use the network, but has none; to allow it, add --allow-network\n",
+        )?;
+    }
+    Ok(())
 }
 
 /// Decides where the job sees its working directory. Returns a warning if it wants another path.

@@ -12,6 +12,7 @@ mod host_dirs;
 mod images;
 mod lifecycle;
 mod limits;
+mod missing;
 mod programs;
 mod reuse;
 mod snapshots;

@@ -27,9 +27,9 @@ use rustix::net::{SocketType, listen, sockopt};
 use rustix::process::Pid;
 
 use super::caller::Caller;
-use super::network;
 use super::router::{self, Route, Router};
 use super::seccomp::{Filter, SIGNAL_CALLS, SYS_FCHMODAT2};
+use super::{network, offline};
 use crate::linux::limits::memory::Memfds;
 use crate::linux::processes;
 use crate::linux::sys::{self, Listener};
@@ -129,6 +129,20 @@ impl Broker {
         match libc::c_long::from(call.data.nr) {
             libc::SYS_connect => self.connect(call.id, caller, descriptor, second, third as u32),
             libc::SYS_listen => self.listen(caller.duplicate(descriptor)?, second as libc::c_int),
+            libc::SYS_socket => {
+                let kind = second as libc::c_int;
+                let flags = kind & libc::SOCK_CLOEXEC;
+                Ok(Verdict::Opened(offline::stand_in(kind)?, flags))
+            }
+            libc::SYS_bind => {
+                let mut family = [0; size_of::<libc::sa_family_t>()];
+                caller.read(second, &mut family)?;
+                match family_of(&family)? {
+                    libc::AF_UNIX => Ok(Verdict::Continue),
+                    _ => Err(Errno::ACCESS.into()),
+                }
+            }
+            libc::SYS_sendto => Err(offline::refuse()),
             libc::SYS_memfd_create => {
                 let flags = if second as u32 & libc::MFD_CLOEXEC == 0 {
                     0
@@ -247,6 +261,16 @@ impl Broker {
         let mut socket = caller.duplicate(descriptor)?;
 
         let route = match (&self.router, ip_address(&address)?) {
+            (None, Some(destination)) if !self.access.has_network => {
+                // `getaddrinfo` connects a UDP socket to each address of `localhost`, to sort them.
+                let is_lookup = destination.ip().is_loopback()
+                    && destination.port() != network::DNS_PORT
+                    && sockopt::socket_type(&socket)? != SocketType::STREAM;
+                if is_lookup {
+                    return Err(Errno::ACCESS.into());
+                }
+                return Err(offline::refuse());
+            }
             (Some(router), Some(destination)) if router.is_inside(&socket)? => {
                 Some((Arc::clone(router), router.route(&socket, destination)?))
             }

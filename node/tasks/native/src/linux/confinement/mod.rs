@@ -6,7 +6,7 @@
 //! decision depends on a path or an address.
 //!
 //! For a job's tunnels, [`interface`] sets up its addresses, and the [`router`] decides where its
-//! connections go.
+//! connections go. [`offline`] notices when a job tries the network that it lacks.
 
 pub(super) mod broker;
 pub(super) mod bubblewrap;
@@ -16,6 +16,7 @@ pub(super) mod image;
 pub(super) mod interface;
 pub(super) mod landlock;
 mod network;
+pub(super) mod offline;
 pub(super) mod router;
 pub(super) mod seccomp;
 pub(super) mod working_dir;

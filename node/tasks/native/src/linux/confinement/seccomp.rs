@@ -29,7 +29,7 @@ const DENY: u32 = fail(libc::EPERM);
 /// Reports success and does nothing.
 const IGNORE: u32 = fail(0);
 
-const SOCKET_TYPE_MASK: c_int = 0xf;
+pub(super) const SOCKET_TYPE_MASK: c_int = 0xf;
 /// The second byte of an `ioctl` request names its family, and the top two bits its direction.
 const IOCTL_FAMILY_MASK: c_int = 0xff00;
 const IOCTL_WRITES: c_int = 1 << 30;
@@ -168,16 +168,35 @@ impl Filter {
             if has_network {
                 filter.always(&[libc::SYS_listen], BROKER);
             } else {
-                filter.when(
-                    libc::SYS_socket,
-                    &[IsNot(0, libc::AF_UNIX)],
-                    fail(libc::EACCES),
-                );
+                filter.add_offline_rules();
             }
             filter.always(&[libc::SYS_memfd_create], BROKER);
             filter.add_visibility_rule();
             filter.add_landlock_rules(can_scope_signals);
         })
+    }
+
+    /// Allows only Unix sockets. The broker supplies [stand-ins](super::offline) for IP sockets, and
+    /// refuses the calls that name an IP address.
+    fn add_offline_rules(&mut self) {
+        for (family, address_bytes) in [
+            (libc::AF_INET, size_of::<libc::sockaddr_in>() as c_int),
+            (libc::AF_INET6, size_of::<libc::sockaddr_in6>() as c_int),
+        ] {
+            self.when(libc::SYS_socket, &[Is(0, family)], BROKER);
+            self.when(libc::SYS_bind, &[Is(2, address_bytes)], BROKER);
+            self.when(libc::SYS_sendto, &[Is(5, address_bytes)], BROKER);
+        }
+        self.when(
+            libc::SYS_socket,
+            &[IsNot(0, libc::AF_UNIX)],
+            fail(libc::EACCES),
+        );
+
+        // Programs set these options before they name an address.
+        for level in [libc::IPPROTO_IP, libc::IPPROTO_IPV6, libc::IPPROTO_TCP] {
+            self.when(libc::SYS_setsockopt, &[Is(1, level)], IGNORE);
+        }
     }
 
     /// Keeps a process from hiding its open files from the helper.
