@@ -47,9 +47,13 @@ def log_warnings(stderr: str) -> None:
 
 
 def prepare_environment(source: Source) -> Json:
-    """Uploads the packages. Returns the API's `environment` (None for the host's own), and the `editable` sources."""
+    """Uploads the packages.
+
+    Returns the API's `environment` (None for the host's own), the `editable` sources, and the variables in `env`, which
+    fail a job that needs what was left out.
+    """
     if source == "none" or (source is None and not IS_IN_ENVIRONMENT):
-        return {"environment": None, "editable": []}
+        return {"environment": None, "editable": [], "env": {}}
 
     with tempfile.TemporaryDirectory() as directory:
         files = [] if source is None else [environment_file(source, directory)]
