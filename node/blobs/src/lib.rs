@@ -17,6 +17,8 @@
 //!   so no node can use or detect another owner's blob by guessing its hash.
 //! - **A hash grants nothing.** Every read needs a [`Ticket`] from the owner. A node gives the same
 //!   answer to a request without a valid ticket as to a request for a blob that it does not have.
+//! - **Revoking a share ends its tickets.** The owner checks its pin at each read, and other holders
+//!   ask the owner. Only the replica of a public blob is served without asking.
 //! - **A market listing grants no access** until the owner adds it to the blob's pin. Its buyers
 //!   then get tickets.
 //! - **A blob's content grants no access.** A ticket covers the files that a blob lists only if the

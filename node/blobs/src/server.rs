@@ -20,10 +20,10 @@ use parking_lot::Mutex;
 use crate::blocking::on_pool;
 use crate::replication::{HostedReplicas, Pins, Providers};
 use crate::store::{BLOCK_BYTES, BlobLease, Store};
-use crate::ticket::{ANY_NODE, Ticket, Tickets, file_only};
-use crate::transfer::HOLDERS_MAX;
+use crate::ticket::{ANY_NODE, Ticket, Tickets, file_only, revocable};
+use crate::transfer::{HOLDERS_MAX, Transfer};
 use crate::wire::{
-    Announce, BlobRequest, Claim, Data, Find, Found, GetProviders, Locate, Purchase,
+    Announce, BlobRequest, Claim, Confirm, Data, Find, Found, GetProviders, Locate, Purchase,
     READ_BYTES_MAX, Read, Release, ReplicaOrder, ReplicaStatus, SaleStatus,
 };
 
@@ -31,6 +31,9 @@ use crate::wire::{
 const READERS_MAX: usize = 4;
 /// Validity of the ticket for a shared blob.
 const SHARED_TICKET_LIFETIME: Duration = Duration::from_secs(86_400);
+/// How long a holder relies on the owner's confirmation of a ticket, and for how many tickets.
+const CONFIRMATION_MS: u64 = 1_000;
+const CONFIRMED_MAX: usize = 256;
 /// Number of blobs whose downloaders are remembered, and the number of downloaders per blob.
 const TRACKED_BLOBS_MAX: usize = 256;
 const DOWNLOADERS_MAX: usize = 64;
@@ -51,6 +54,7 @@ pub type MustRefuse = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 pub(crate) struct Server {
     store: Arc<Store>,
+    transfer: Arc<Transfer>,
     tickets: Arc<Tickets>,
     pins: Arc<Pins>,
     hosted: Arc<HostedReplicas>,
@@ -64,11 +68,13 @@ pub(crate) struct Server {
     /// The nodes that have fetched each of this node's blobs, in the order in which they started.
     downloaders: Mutex<LruCache<Hash, Vec<NodeId>>>,
     trees: Mutex<TreeCache>,
+    /// The monotonic time at which each ticket was last confirmed, by the hash of the ticket.
+    confirmed_ms: Mutex<LruCache<Hash, u64>>,
 }
 
 impl Server {
     pub(crate) fn new(
-        store: &Arc<Store>,
+        transfer: &Arc<Transfer>,
         tickets: &Arc<Tickets>,
         pins: &Arc<Pins>,
         hosted: &Arc<HostedReplicas>,
@@ -76,7 +82,7 @@ impl Server {
         delivery_node: DeliveryNode,
         must_refuse: MustRefuse,
     ) -> Self {
-        let store = Arc::clone(store);
+        let store = Arc::clone(&transfer.store);
         let tickets = Arc::clone(tickets);
         let pins = Arc::clone(pins);
         let hosted = Arc::clone(hosted);
@@ -86,6 +92,7 @@ impl Server {
         let providers = Arc::new(Providers::new());
         Self {
             store,
+            transfer: Arc::clone(transfer),
             tickets,
             pins,
             hosted,
@@ -96,6 +103,7 @@ impl Server {
             readers,
             downloaders,
             trees,
+            confirmed_ms: Mutex::new(LruCache::new(CONFIRMED_MAX)),
         }
     }
 
@@ -121,7 +129,9 @@ impl Server {
         };
 
         let quota = match request {
-            BlobRequest::Read { .. } | BlobRequest::Locate { .. } => &access::BLOB_READ.quota,
+            BlobRequest::Read { .. } | BlobRequest::Locate { .. } | BlobRequest::Confirm { .. } => {
+                &access::BLOB_READ.quota
+            }
             BlobRequest::Find { .. } | BlobRequest::Replicate(_) | BlobRequest::Release { .. } => {
                 &access::BLOB_MANAGE.quota
             }
@@ -140,11 +150,19 @@ impl Server {
 
         let server = Arc::clone(self);
         supervise::spawn("blob-request", async move {
+            // This may wait for another node, so it must not hold a reader thread.
+            let is_revoked = match &request {
+                BlobRequest::Read { claim, .. } | BlobRequest::Locate { claim } => {
+                    !server.is_still_granted(sender, claim).await
+                }
+                _ => false,
+            };
+
             let _reader_permit = server.readers.of(sender).acquire(1).await;
             let worker = Arc::clone(&server);
             let response = on_pool(move || {
                 let _span = span.enter();
-                Ok(worker.answer(sender, request))
+                Ok(worker.answer(sender, request, is_revoked))
             })
             .await;
             drop(permit);
@@ -154,7 +172,77 @@ impl Server {
         });
     }
 
-    fn answer(&self, sender: NodeId, request: BlobRequest) -> Bytes {
+    /// Checks that the owner has not revoked the grant behind a ticket. The other checks are those
+    /// of [`Self::authorise`].
+    async fn is_still_granted(&self, sender: NodeId, claim: &Claim) -> bool {
+        let ticket = &claim.ticket;
+        if !ticket.is_revocable() {
+            return true;
+        }
+        if ticket.owner == self.store.me {
+            return self.shares(&claim.root(), sender);
+        }
+
+        // A public blob must stay readable while its owner is offline. The owner tells the hosts of
+        // its replicas when it ends that.
+        let replicas = self.hosted.with_hash(&claim.root());
+        if replicas
+            .iter()
+            .any(|replica| replica.owner == ticket.owner && replica.public.is_some())
+        {
+            return true;
+        }
+
+        // A forged ticket must not make this node send requests.
+        ticket.names(sender, &claim.root())
+            && self.tickets.is_authentic(ticket)
+            && self.is_confirmed_by_owner(claim).await
+    }
+
+    async fn is_confirmed_by_owner(&self, claim: &Claim) -> bool {
+        let key = Hash::of(&encode(&claim.ticket));
+        let confirmed_ms = self.confirmed_ms.lock().get(&key).copied();
+        if confirmed_ms.is_some_and(|at_ms| clock::monotonic().0 < at_ms + CONFIRMATION_MS) {
+            return true;
+        }
+
+        let request = Confirm {
+            claim: claim.clone(),
+        };
+        let answer = self.transfer.ask(claim.ticket.owner, request).await;
+        let is_confirmed = matches!(answer, Ok(Some(())));
+        if is_confirmed {
+            self.confirmed_ms.lock().insert(key, clock::monotonic().0);
+        }
+        is_confirmed
+    }
+
+    /// Answers another holder, which a reader has given one of this node's tickets.
+    fn confirm(&self, claim: &Claim) -> Option<()> {
+        let ticket = &claim.ticket;
+        // Without a ticket, nobody may learn who can read a blob.
+        let is_granted = ticket.owner == self.store.me
+            && ticket.names(ticket.grantee, &claim.root())
+            && self.tickets.is_authentic(ticket)
+            && self.shares(&claim.root(), ticket.grantee);
+        is_granted.then_some(())
+    }
+
+    /// Returns whether this node now shares its blob `hash` with `reader`, which may be
+    /// [`ANY_NODE`].
+    fn shares(&self, hash: &Hash, reader: NodeId) -> bool {
+        let Some(pin) = self.pins.get(hash) else {
+            return false;
+        };
+        let settings = &pin.settings;
+        let roster = self.roster.load();
+        let account = roster.nodes.get(&reader).map(|node| node.record.account);
+        settings.is_public
+            || settings.allowed_nodes.contains(&reader)
+            || account.is_some_and(|account| settings.allowed_accounts.contains(&account))
+    }
+
+    fn answer(&self, sender: NodeId, request: BlobRequest, is_revoked: bool) -> Bytes {
         // A denial has the same encoding for every request.
         let denial = Bytes::from(encode(&None::<()>));
         let answer = match request {
@@ -162,6 +250,11 @@ impl Server {
                 tracing::debug!(node = %sender, reason = "the ledger excludes the node", "refused a blob request");
                 denial.clone()
             }
+            _ if is_revoked => {
+                tracing::debug!(node = %sender, reason = "the owner has revoked the grant, or does not answer", "refused a blob request");
+                denial.clone()
+            }
+            BlobRequest::Confirm { claim } => Confirm::answer(&self.confirm(&claim)),
             BlobRequest::Read { claim, start, end } => {
                 Read::answer(&self.read(sender, &claim, start..end))
             }
@@ -316,7 +409,7 @@ impl Server {
             .copied();
         let replicas = self
             .pins
-            .get(&claim.tree.unwrap_or(claim.blob).hash)
+            .get(&claim.root())
             .map(|pin| pin.replicas.confirmed());
         let holders = earlier.chain(replicas.unwrap_or_default()).collect();
 
@@ -327,18 +420,17 @@ impl Server {
     /// Gives out a ticket for a blob that this node shares with `sender`, or for a public blob that
     /// it hosts.
     fn find(&self, sender: NodeId, hash: &Hash) -> Option<Found> {
-        let account = self.roster.load().nodes.get(&sender)?.record.account;
         if let Some(pin) = self.pins.get(hash)
-            && let settings = &pin.settings
-            && (settings.is_public
-                || settings.allowed_nodes.contains(&sender)
-                || settings.allowed_accounts.contains(&account))
+            && self.shares(hash, sender)
         {
             // The grantee tells the reader whether the blob is public.
-            let grantee = if settings.is_public { ANY_NODE } else { sender };
-            let ticket = self
-                .tickets
-                .sign(grantee, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
+            let grantee = if pin.settings.is_public {
+                ANY_NODE
+            } else {
+                sender
+            };
+            let entries = [pin.ticket_entry(), revocable()];
+            let ticket = self.tickets.sign(grantee, &entries, SHARED_TICKET_LIFETIME);
             return Some(Found {
                 ticket,
                 blob: pin.blob,

@@ -41,6 +41,12 @@ impl Ticket {
         self.blobs.contains(hash)
     }
 
+    /// Returns whether the ticket is valid only while its owner shares the blob. That is not so for
+    /// the ticket of a task, a purchase or a replica.
+    pub(crate) fn is_revocable(&self) -> bool {
+        self.grantee == ANY_NODE || self.blobs.contains(&revocable())
+    }
+
     pub(crate) const fn is_expired(&self, now_ms: u64) -> bool {
         now_ms > self.expires.0.saturating_add(SKEW_MS)
     }
@@ -50,6 +56,12 @@ impl Ticket {
 /// third party could otherwise pose as a directory, and list other blobs of the owner.
 pub(crate) fn file_only(hash: &Hash) -> Hash {
     Hash::derive("mesh30k ticket file v1", &[hash.as_bytes()])
+}
+
+/// Returns the entry of [`Ticket::blobs`] that marks one node's ticket as revocable. It is not the
+/// hash of any blob.
+pub(crate) fn revocable() -> Hash {
+    Hash::derive("mesh30k ticket revocable v1", &[])
 }
 
 /// Signs this node's tickets and verifies those of other nodes.

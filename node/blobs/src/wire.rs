@@ -53,6 +53,13 @@ pub(crate) struct Claim {
     pub(crate) blob: BlobRef,
 }
 
+impl Claim {
+    /// Returns the hash that the ticket must name.
+    pub(crate) fn root(&self) -> Hash {
+        self.tree.unwrap_or(self.blob).hash
+    }
+}
+
 /// An owner's request that the receiver store a replica, or keep storing it.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) struct ReplicaOrder {
@@ -83,6 +90,8 @@ requests! {
         Announce { hash: Hash } -> Option<()>, within DISK_TIME;
         /// Asks a voter which nodes have announced a blob.
         GetProviders { hash: Hash } -> Option<Vec<NodeId>>, within DISK_TIME;
+        /// Asks the owner whether it still shares a blob with the grantee of a reader's ticket.
+        Confirm { claim: Claim } -> Option<()>, within DISK_TIME;
     }
 }
 

@@ -122,7 +122,7 @@ impl Blobs {
         let hosted = Arc::new(hosted);
 
         let server = Arc::new(Server::new(
-            &store,
+            &transfer,
             &tickets,
             &pins,
             &hosted,

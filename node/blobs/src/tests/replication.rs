@@ -91,6 +91,63 @@ async fn replica_survives_a_restart_serves_a_public_blob_and_restores_the_owner(
 }
 
 #[tokio::test]
+async fn revoked_share_ends_the_tickets_at_the_owner_and_at_replicas() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let _host = mesh.start_with(2, opt_in).await;
+    let _reader = mesh.start(3).await;
+    let tree = owner.put_tree(&[b"rain".to_vec()]);
+    let control = &mesh.running[&3].0;
+    let [owners_peer, hosts_peer] = [1, 2].map(|node| mesh.running[&node].0.local_peer_id());
+    let is_readable = async |peer, ticket: &Ticket| {
+        let claim = crate::wire::Claim {
+            ticket: ticket.clone(),
+            tree: Some(tree),
+            blob: BlobRef::of(b"rain"),
+        };
+        let read = Read {
+            claim,
+            start: 0,
+            end: 4,
+        };
+        call(control, peer, read).await.unwrap().is_some()
+    };
+
+    let private = PinSettings {
+        copies: 1,
+        ..Default::default()
+    };
+    let by_node = PinSettings {
+        allowed_nodes: vec![id(3)],
+        ..private.clone()
+    };
+    let by_account = PinSettings {
+        allowed_accounts: vec![record(3).account],
+        ..private.clone()
+    };
+    let public = PinSettings {
+        is_public: true,
+        ..private.clone()
+    };
+    for shared in [by_node, by_account, public] {
+        owner.pin(tree, shared);
+        replicas(&owner, tree, |nodes| nodes == [id(2)]).await;
+        let found = call(control, owners_peer, Find { hash: tree.hash }).await;
+        let ticket = found.unwrap().unwrap().ticket;
+        assert!(is_readable(owners_peer, &ticket).await && is_readable(hosts_peer, &ticket).await);
+
+        owner.pin(tree, private.clone());
+        assert!(!is_readable(owners_peer, &ticket).await);
+        let refused = async {
+            while is_readable(hosts_peer, &ticket).await {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, refused).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn host_that_only_claims_to_store_a_replica_is_not_counted() {
     let mut mesh = Mesh::new();
     let owner = mesh.start(1).await;
