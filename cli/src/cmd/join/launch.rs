@@ -360,7 +360,9 @@ impl<'a> Launch<'a> {
     fn settings(&self, folder: &NodeDir, network: &NetworkFile) -> Result<Layers> {
         let mut layers = self.node.settings(folder, network)?;
         let region = RegionChoice::of(&self.node.over(node::with_environment(layers.clone())?)?)?;
-        self.screen.finding(&region.finding());
+        if let Some(finding) = region.finding() {
+            self.screen.finding(&finding);
+        }
 
         let workers = thread::available_parallelism()
             .map_or(1, usize::from)

@@ -42,19 +42,17 @@ impl RegionChoice {
         })
     }
 
-    pub(super) fn finding(&self) -> Finding {
+    /// Returns `None` if the region is unknown.
+    pub(super) fn finding(&self) -> Option<Finding> {
         let region = self.region;
         match &self.time_zone {
-            Some(zone) => Severity::Ok
-                .of(Kind::Region, format!("{region}, from the time zone {zone}"))
-                .with_remedy("--region changes it"),
-            None if region == Region::UNKNOWN => Severity::Warn
-                .of(
-                    Kind::Region,
-                    "unknown, so carbon figures use the average of all countries",
-                )
-                .with_remedy("set your country with --region"),
-            None => Severity::Ok.of(Kind::Region, region.to_string()),
+            Some(zone) => Some(
+                Severity::Ok
+                    .of(Kind::Region, format!("{region}, from the time zone {zone}"))
+                    .with_remedy("--region changes it"),
+            ),
+            None if region == Region::UNKNOWN => None,
+            None => Some(Severity::Ok.of(Kind::Region, region.to_string())),
         }
     }
 }

@@ -229,7 +229,7 @@ pub(super) fn explanation(run: &RunRow) -> Page {
     page
 }
 
-/// Returns the state and the cost of a run as one line.
+/// Returns one line with the state of a run, and its cost unless it is free.
 pub(super) fn bill(run: &RunRow) -> String {
     let time = run
         .ended
@@ -246,12 +246,16 @@ pub(super) fn bill(run: &RunRow) -> String {
     };
 
     let calls = count(run.calls_done as usize, "call");
-    let cost = price(run.cost_uftns);
-    let carbon = carbon(run.carbon_ug);
+    let bill = if run.cost_uftns.is_zero() {
+        String::new()
+    } else {
+        let carbon = carbon(run.carbon_ug);
+        format!(", {}, an estimated {carbon} CO2e", price(run.cost_uftns))
+    };
     let time = time.unwrap_or_default();
     let noun = if run.is_trial { "trial" } else { "run" };
     format!(
-        "{noun} {} {state}{time}: {calls}{reused}, {cost}, an estimated {carbon} CO2e",
+        "{noun} {} {state}{time}: {calls}{reused}{bill}",
         run.id.short()
     )
 }

@@ -24,14 +24,25 @@ use crate::units;
 /// Maximum number of members that the summary names.
 const HOSTS_SHOWN_MAX: usize = 3;
 
-/// Returns one line with the task's state and bill. `hosts` is empty or comes from [`hosts`].
+/// Returns one line with the task's state, and its bill unless it is free. `hosts` is empty or
+/// comes from [`hosts`].
 pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     let took = task
         .ended
         .map(|ended| format!(" after {}", SpanMs(ended.since_ms(task.created))))
         .unwrap_or_default();
 
+    let outcome = format!(
+        "task {} {}{took}: {}{hosts}",
+        task.id.short(),
+        task.outcome(),
+        parts_done(task)
+    );
     let bill = &task.bill;
+    if is_free(bill) {
+        return outcome;
+    }
+
     let carbon = if bill.energy_mj == 0 {
         String::new()
     } else {
@@ -44,13 +55,7 @@ pub(super) fn summary(task: &TaskStatus, hosts: &str) -> String {
     };
     let paying = if is_paying(task) { ", being paid" } else { "" };
 
-    format!(
-        "task {} {}{took}: {}{hosts}; {}{paying}{carbon}{credits}",
-        task.id.short(),
-        task.outcome(),
-        parts_done(task),
-        cost(bill)
-    )
+    format!("{outcome}; {}{paying}{carbon}{credits}", cost(bill))
 }
 
 /// Returns whether the node is still paying for a task's results.
@@ -442,6 +447,18 @@ mod tests {
             parts_done(&task),
             "4 parts (4 remote, 1 verified, 3 not verified)"
         );
+    }
+
+    #[test]
+    fn summary_of_a_free_task_has_no_bill() {
+        let mut task = fixtures::task(1, TaskState::Done, &[(PartStatus::Done, 2)]);
+        task.bill = Bill {
+            energy_mj: 30,
+            carbon_ug: 4,
+            ..Bill::default()
+        };
+        let shown = summary(&task, " on ana");
+        assert!(shown.ends_with("2 parts (2 remote) on ana"), "{shown}");
     }
 
     #[test]
