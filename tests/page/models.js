@@ -68,7 +68,8 @@ export async function serveModels(ana, ben) {
   const embed = await modelServer({ name: 'embed', parameters: 33e6, context: 512, isEmbedding: true });
   for (const model of [small, embed]) attach(ana, model);
   for (const model of [medium, large]) attach(ben, model);
-  await eventually(async () => assert.equal((await (await fetch(`${ana.api}/v1/model-servers`)).json()).length, 4));
+  const headers = { authorization: `Bearer ${await ana.run('node', 'token', 'owner')}` };
+  await eventually(async () => assert.equal((await (await fetch(`${ana.api}/v1/model-servers`, { headers })).json()).length, 4));
   return { small, medium, large, embed };
 }
 

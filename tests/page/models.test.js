@@ -184,7 +184,7 @@ test('a login is not the owner, and cannot raise the spending limit', async () =
   await shows(page, '#ask-said', /Votes: \d for 21/);
   assert.doesNotMatch(await page.textContent('#ask-calls'), /secret/);
   assert.deepEqual(secret.log, []);
-  const { advice } = await (await fetch(`${ana.api}/v1/model-list?words=secret`)).json();
+  const { advice } = await (await fetch(`${ana.api}/v1/model-list?words=secret`, { headers: { authorization: `Bearer ${token}` } })).json();
   assert.match(advice.reasons.at(-1), /^The model secret answers only this node's owner/);
 
   const status = async (path, body, bearer = token) => {
@@ -233,10 +233,10 @@ test('a model with a price is asked only within the limit', async () => {
   assert.equal(await tile('Cost'), `${tokensOf(paid.log[0]) * 0.5 / 1000} FTNS`);
 });
 
-test('without a login, the page lists the models but asks none', async () => {
-  const visitor = await screen.open(`${ana.api}/#/models`);
-  await visitor.locator('#ask-login').waitFor();
-  await shows(visitor, '#advice-title', /^Use medium\.$/);
-  assert.equal(await visitor.isVisible('#ask-form'), false);
+test('without a login, the page of a private mesh shows no model', async () => {
   assert.deepEqual(screen.complaints.filter((text) => !/status of (403|422).*v1\/ask$/.test(text)), []);
+  const visitor = await screen.open(`${ana.api}/#/models`);
+  await visitor.locator('body[data-locked] #login').waitFor();
+  assert.doesNotMatch(await visitor.textContent('#advice-title'), /medium/);
+  assert.equal(await visitor.isVisible('#ask-form'), false);
 });

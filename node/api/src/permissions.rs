@@ -28,12 +28,15 @@ pub enum Scope {
 /// What a route lets its caller do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
-    /// Load the dashboard's files and check liveness. It needs no token.
+    /// Load the dashboard's files, and check liveness and readiness. It needs no token.
     Public,
-    /// Learn where the owner token is stored. It needs no token, but is never granted through a
-    /// proxy.
+    /// Learn where the owner token is stored. It needs no token, but is granted only to the node's
+    /// own user and to root, and never through a proxy.
     FindOwner,
-    /// Read what every member knows. It needs a token only on a node that is behind a proxy.
+    /// Read the metrics, which name nobody. It needs a token only once a proxy is configured.
+    ReadMetrics,
+    /// Read what every member knows. It needs a token, except for a local program on a node of a
+    /// public network that has no proxy.
     ReadMesh,
     /// Read and cancel tasks. A spending token sees only its own tasks.
     FollowWork,
@@ -69,7 +72,7 @@ impl Permission {
         use Scope::{Agent, Calls, Jobs, Login, Owner};
         match self {
             Self::Public | Self::FindOwner => &[],
-            Self::ReadMesh => &[Owner, Login, Calls, Jobs, Agent],
+            Self::ReadMetrics | Self::ReadMesh => &[Owner, Login, Calls, Jobs, Agent],
             Self::FollowWork => &[Owner, Login, Calls, Jobs],
             // A login approves plans. If it could also write them, it could use all of the owner's
             // files and tools.

@@ -50,8 +50,8 @@ impl OwnerToken {
     }
 }
 
-/// Response of `GET /v1/owner`, which needs no token. Any user who can read [`OWNER_TOKEN_FILE`] is
-/// the owner.
+/// Response of `GET /v1/owner`, which needs no token, but answers only the node's own user and
+/// root. Any user who can read [`OWNER_TOKEN_FILE`] is the owner.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerAnswer {
     /// Directory that contains the owner token file.
@@ -72,7 +72,7 @@ pub struct LoginAnswer {
 pub struct TokenRequest {
     /// The name `node:ID` lets that member submit tasks through this node. Its token has no secret.
     pub name: AgentName,
-    /// Lifetime spending limit of the token.
+    /// Total spending limit of the token, until it is renewed.
     pub limit_uftns: Uftns,
     /// Lets the token's holder upload files and submit tasks, including native programs.
     #[serde(default)]
@@ -134,7 +134,7 @@ pub struct EndedPlans {
     pub revoked_plans: usize,
 }
 
-/// One row of `GET /v1/tokens`.
+/// One row of `GET /v1/tokens`, and the response of `POST /v1/tokens/{name}/renew`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TokenRow {
     pub name: AgentName,

@@ -165,7 +165,10 @@ impl ApiClient {
         let answer = self.agent.get(self.url(Method::Get, target)).call();
         let directory = match self.read::<OwnerAnswer>(target, answer) {
             Err(ClientError::Refused(problem)) if problem.status == 401 => {
-                return Err(no_token(&format!("{} is a proxy", self.base)));
+                return Err(no_token(&format!(
+                    "{} is another user's node, or a proxy",
+                    self.base
+                )));
             }
             answer => answer?.directory,
         };

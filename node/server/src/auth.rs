@@ -21,7 +21,7 @@ use futures::{FutureExt as _, TryStreamExt as _, stream};
 use mesh30k_api::permissions::{Permission, Scope};
 use mesh30k_api::tokens::HOW_TO_GET_ACCESS;
 use mesh30k_home::tokens::Tokens;
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, NetworkKind};
 use mesh30k_runtime::access::ROUTE_CLASSES;
 use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_types::caller::Caller;
@@ -52,12 +52,8 @@ pub(super) fn permission_of(request: &Request) -> Permission {
     Permission::of(request.method().as_str(), request.uri().path())
 }
 
-/// Returns the kinds of token that have a permission. The list is empty if a local client needs
-/// none.
+/// Returns the kinds of token that have a permission. The list is empty if tokens do not matter.
 pub(super) fn schemes(permission: Permission) -> Vec<Scheme> {
-    if permission == Permission::ReadMesh {
-        return Vec::new();
-    }
     let all = [
         (Scope::Owner, OWNER),
         (Scope::Jobs, SPENDER),
@@ -69,11 +65,17 @@ pub(super) fn schemes(permission: Permission) -> Vec<Scheme> {
         .collect()
 }
 
+/// Marks a request whose caller may read the mesh. A route that is open to anyone names members,
+/// addresses or paths only with this extension.
+#[derive(Clone, Copy)]
+pub(crate) struct MayReadMesh;
+
 /// State of the [`authorize`] middleware.
 #[derive(Clone)]
 pub(super) struct Auth {
     pub(super) tokens: Tokens,
     pub(super) hosts: AllowedHosts,
+    pub(super) network: NetworkKind,
     pub(super) member: Arc<OnceLock<Member>>,
     pub(super) shares: Shares,
     /// Bounds the request bodies of agents' jobs. It is separate, so that other tokens cannot delay
@@ -87,20 +89,31 @@ impl Auth {
         credential.identify(&self.tokens, attached)
     }
 
+    /// Returns whether a request has `permission`. `scope` is that of its token, if that is valid.
+    fn grants(&self, permission: Permission, request: &Request, scope: Option<Scope>) -> bool {
+        if scope.is_some_and(|scope| permission.is_granted_to(scope)) {
+            return true;
+        }
+
+        match permission {
+            Permission::Public => true,
+            // Local clients find the owner token here, so the route must also work when a proxy is
+            // configured. Its handler checks the client's user.
+            Permission::FindOwner => !is_remote(request),
+            Permission::ReadMetrics => !self.hosts.has_proxy(),
+            Permission::ReadMesh if self.network.is_membership_closed() => false,
+            // A public ledger is no secret, but the node's status and diagnoses describe its machine.
+            Permission::ReadMesh => !self.hosts.has_proxy() && !is_remote(request),
+            _ => false,
+        }
+    }
+
     /// Checks that the caller has the route's permission, and returns who that is.
     fn check(&self, request: &Request) -> Result<Option<Identity>, ApiError> {
         let permission = permission_of(request);
         let identity = self.identify(&Credential::of(request));
         let scope = identity.map(|identity| identity.scope);
-        let needs_no_token = match permission {
-            Permission::Public => true,
-            // Local clients find the owner token here, so the route must also work when a proxy is
-            // configured.
-            Permission::FindOwner => !is_remote(request),
-            Permission::ReadMesh => !self.hosts.has_proxy() && !is_remote(request),
-            _ => false,
-        };
-        if needs_no_token || scope.is_some_and(|scope| permission.is_granted_to(scope)) {
+        if self.grants(permission, request, scope) {
             return Ok(identity);
         }
 
@@ -207,26 +220,31 @@ fn needs_job_rights(permission: Permission) -> bool {
     permission.is_granted_to(Scope::Jobs) && !permission.is_granted_to(Scope::Calls)
 }
 
+/// The refusal of [`Permission::FindOwner`].
+fn not_the_owner() -> ApiError {
+    ApiError::unauthorized(
+        "only the user that runs the node can look up its owner token, and not through a proxy",
+    )
+}
+
 fn refusal(permission: Permission, problem: &str) -> ApiError {
     let wanted: Vec<&str> = schemes(permission)
         .iter()
         .map(|scheme| scheme.token)
         .collect();
     ApiError::unauthorized(match permission {
-        Permission::FindOwner => {
-            "this route answers only on the node's machine, and not through a proxy".to_owned()
-        }
+        Permission::FindOwner => return not_the_owner(),
+        Permission::ReadMetrics | Permission::ReadMesh => format!(
+            "{problem}; send any API token as `Authorization: Bearer TOKEN`, or log in with \
+             `mesh30k dashboard`; the node's owner creates a token with \
+             `mesh30k node token add NAME`"
+        ),
         _ if needs_job_rights(permission) => {
             format!(
                 "{problem}; {HOW_TO_GET_ACCESS}, or send `Authorization: Bearer TOKEN` with the \
                  owner token"
             )
         }
-        _ if wanted.is_empty() => format!(
-            "{problem}, because this node is behind a proxy; send any API token as \
-             `Authorization: Bearer TOKEN`, or log in with `mesh30k dashboard --url URL` on the \
-             node's machine"
-        ),
         _ => format!(
             "{problem}; send `Authorization: Bearer TOKEN` with {}",
             wanted.join(", or with ")
@@ -273,6 +291,9 @@ pub(super) async fn authorize(
     let share = auth.acquire_share(&request, scope)?;
     let credential = Credential::of(&request);
     attach_identity(&mut request, identity);
+    if auth.grants(Permission::ReadMesh, &request, scope) {
+        request.extensions_mut().insert(MayReadMesh);
+    }
     let Some(share) = share else {
         return auth.run_unshared(request, next).await;
     };

@@ -1,12 +1,15 @@
 //! OpenAPI 3.1 description, generated from the handlers' request and response types.
 
 use aide::generate::{self, GenContext};
-use aide::openapi::{Operation, Parameter, ParameterSchemaOrContent, ReferenceOr, StatusCode};
+use aide::openapi::{
+    Operation, Parameter, ParameterSchemaOrContent, ReferenceOr, SecurityRequirement, StatusCode,
+};
 use aide::{OperationOutput, UseApi};
 use axum::Json;
 use axum::http::header;
 use axum::response::IntoResponse as _;
 use mesh30k_api::live::LiveMessage;
+use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
@@ -22,6 +25,8 @@ use crate::http::problem::{self, ApiError, PROBLEM_JSON};
 
 const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers in uFTNS \
     (millionths of an FTNS), and field names end with their unit. Integers have up to 64 bits. \
+    A token that is optional here is required in a private mesh, except for `/metrics`, and on a \
+    node that is behind a proxy. \
     `/mcp` and `/openai/v1` follow the MCP and OpenAI specifications and are not described here.";
 
 /// Returns the OpenAPI description that `GET /v1/openapi.json` serves.
@@ -99,6 +104,13 @@ fn request(Described { route, takes, .. }: &Described, context: &mut GenContext)
     takes(context, &mut operation);
     for scheme in auth::schemes(route.permission) {
         scheme.add_to(&mut operation);
+    }
+    // An empty requirement makes the token optional. The node's network and settings decide.
+    if matches!(
+        route.permission,
+        Permission::ReadMetrics | Permission::ReadMesh
+    ) {
+        operation.security.push(SecurityRequirement::default());
     }
 
     for parameter in operation

@@ -48,6 +48,7 @@ pub async fn serve(
     let auth = Arc::new(Auth {
         tokens: access.tokens,
         hosts: access.hosts.clone(),
+        network: state.ledger().reader().genesis().kind(),
         member: state.member_cell(),
         shares: Shares::default(),
         work_shares: Shares::default(),

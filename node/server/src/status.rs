@@ -14,10 +14,10 @@ pub(crate) mod usage;
 use std::iter;
 
 use aide::UseApi;
-use axum::Json;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use mesh30k_api::members::MemberRow;
 use mesh30k_api::status::{AddressRow, DiskRow, Paths, ProtocolRow, Reachability, Status};
 use mesh30k_chain::LedgerHandle;
@@ -34,6 +34,7 @@ use self::offenders::offenders;
 use self::one_party::sole_powers;
 use super::alerts::{ReportedProblem, alerts};
 use super::state::ApiState;
+use crate::auth::MayReadMesh;
 use crate::http::problem::ApiError;
 use crate::ledger::safety::in_force;
 
@@ -43,16 +44,28 @@ pub(super) async fn health() -> &'static str {
 }
 
 /// Readiness probe. Returns 200 with any warnings, or 503 with the reasons why the node is not
-/// ready.
-pub(super) async fn ready(State(state): State<ApiState>) -> Result<String, ApiError> {
+/// ready. Both can name members, addresses and paths, so a caller who may not read the mesh gets
+/// only the verdict.
+pub(super) async fn ready(
+    State(state): State<ApiState>,
+    reader: Option<Extension<MayReadMesh>>,
+) -> Result<String, ApiError> {
     let missing = sentences(&state.not_ready());
     if !missing.is_empty() {
-        let detail = missing.join("; ");
+        let detail = match reader {
+            Some(_) => missing.join("; "),
+            None => "the node is not ready; for the reasons, run `mesh30k status` or send a token"
+                .to_owned(),
+        };
         return Err(match state.member() {
             Ok(_) => ApiError::unavailable(detail),
             Err(_) => ApiError::starting(detail),
         });
     }
+    if reader.is_none() {
+        return Ok("ready\n".to_owned());
+    }
+
     let warnings = warning_sentences(slowness::disk(&state), &state.warnings())
         .into_iter()
         .map(|warning| format!("warning: {warning}\n"));
@@ -64,7 +77,8 @@ fn warning_sentences(slow_disk: Option<String>, others: &[ReportedProblem]) -> V
     slow_disk.into_iter().chain(sentences(others)).collect()
 }
 
-/// Returns the node's metrics followed by libp2p's, in the Prometheus text format.
+/// Returns the node's metrics followed by libp2p's, in the Prometheus text format. They need no
+/// token, so no label may name a member, a token, an agent, a model, an address or a path.
 pub(super) async fn metrics(
     State(state): State<ApiState>,
 ) -> Result<UseApi<Response, String>, ApiError> {

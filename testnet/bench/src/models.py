@@ -94,7 +94,7 @@ def start(home, *command, **variables):
     return wait
 
 
-def get(url):
+def get(url: str | urllib.request.Request) -> bytes:
     return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=10).read()
 
 
@@ -110,8 +110,13 @@ class Node:
     def private(cls, name, *command, **variables):
         address, listen = f"127.0.0.1:{free_port()}", f"/ip4/127.0.0.1/tcp/{free_port()}"
         wait = start(name, program, *command, "--name", name, "--api-listen", address, "--listen", listen, **variables)
-        wait(lambda _: get(f"http://{address}/v1/model-servers"))
-        return cls(name, f"http://{address}")
+        node = cls(name, f"http://{address}")
+        wait(lambda _: get(f"{node.api}/readyz") and node.servers() is not None)
+        return node
+
+    def servers(self) -> list[dict]:
+        headers = {"Authorization": f"Bearer {self.run('node', 'token', 'owner').strip()}"}
+        return json.loads(get(urllib.request.Request(f"{self.api}/v1/model-servers", headers=headers)))
 
     def run(self, *arguments):
         done = subprocess.run([program, "--api", self.api, *arguments], env=environment(self.home), capture_output=True, text=True)
@@ -123,7 +128,7 @@ class Node:
     def attach(self, model, server, requester, count=1, *arguments):
         """Attaches a model, and waits until `requester` knows `count` servers of it."""
         wait = start(self.home, program, "--api", self.api, "agent", "attach", "--model", model, "--server", server, *arguments)
-        ids = lambda: [row["model"]["id"] for row in json.loads(get(f"{requester.api}/v1/model-servers"))]
+        ids = lambda: [row["model"]["id"] for row in requester.servers()]
         wait(lambda log: "is ready" in log and ids().count(model) == count)
 
     def gateway(self, spend):
@@ -294,7 +299,7 @@ def split():
     for node in borrower, lender:
         node.run("model", "serve", "--", "--threads", "1")
     deadline = time.monotonic() + 60
-    while len(json.loads(get(f"{borrower.api}/v1/model-servers"))) < 2 and time.monotonic() < deadline:
+    while len(borrower.servers()) < 2 and time.monotonic() < deadline:
         time.sleep(0.1)
     paths = {"mesh": borrower.gateway("0")}
     complete(paths["mesh"])

@@ -58,6 +58,31 @@ fn every_caller_reaches_exactly_the_routes_of_the_security_policy() {
         }
     }
     assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
+
+    open_routes_name_nobody(&server, &laptop);
+}
+
+/// Runs last, when the node has members, tokens, an agent and a job to name.
+fn open_routes_name_nobody(server: &Member, laptop: &Member) {
+    let status = laptop.api().status().unwrap();
+    let home = server.shell.home().to_string_lossy().into_owned();
+    let stranger = server.api().without_token();
+
+    let metrics = stranger.text("/metrics").unwrap();
+    assert!(metrics.contains("mesh30k_p2p_peers"), "{metrics}");
+    let words: BTreeSet<&str> = metrics.split(|c: char| !c.is_alphanumeric()).collect();
+    for name in ["laptop", "lab", "guest", "echo", status.peer_id.as_str()] {
+        assert!(!words.contains(name), "{name} is in:\n{metrics}");
+    }
+    assert!(!metrics.contains("127.0.0.1") && !metrics.contains(&home));
+
+    let verdict = stranger
+        .text("/readyz")
+        .unwrap_or_else(|error| error.to_string());
+    assert!(
+        verdict == "ready\n" || verdict.starts_with("the node is not ready; for the reasons"),
+        "{verdict}"
+    );
 }
 
 impl Policy {
@@ -95,7 +120,6 @@ fn try_as(caller: &str, all: &[Route], server: &Member, laptop: &Member) -> Vec<
     let owner = server.api();
     let headers = match caller {
         "No token" => String::new(),
-        "No token, by proxy" => "X-Forwarded-For: 192.0.2.1\r\n".to_owned(),
         "Owner" => bearer(&owner.token().unwrap()),
         "Login" => bearer(&owner.call(routes::LOG_IN).unwrap().token),
         "Spending token" => bearer(&ok(server, "mesh30k node token add app --spend 1")),

@@ -6,6 +6,7 @@ use std::path::{self, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
+use mesh30k_api::permissions::Permission;
 use mesh30k_api::tokens::MCP_TOKEN_VARIABLE;
 use mesh30k_client::ApiClient;
 use mesh30k_mcp::{Directories, Machine};
@@ -70,14 +71,13 @@ impl Mcp {
 }
 
 impl Lookup {
-    fn client(&self) -> Result<ApiClient> {
+    fn client(&self, permission: Permission) -> Result<ApiClient> {
         let client = self.session.reopened().home_client()?;
         let token = match &self.options.token_file {
             Some(file) if file.exists() => Some(read_text(file, TOKEN_FILE_BYTES_MAX)?),
             Some(_) => None,
             None => self.options.token.clone(),
         };
-        // An assistant must never get the owner's rights, which the client would otherwise look up.
         Ok(
             match token
                 .as_deref()
@@ -85,6 +85,9 @@ impl Lookup {
                 .filter(|token| !token.is_empty())
             {
                 Some(token) => client.with_token(token),
+                // Every token reads the mesh alike, so the user's own gives the assistant no more.
+                None if permission == Permission::ReadMesh => client,
+                // An assistant must never get the owner's rights, which the client would look up.
                 None => client.without_token(),
             },
         )
@@ -92,8 +95,9 @@ impl Lookup {
 }
 
 impl Machine for Lookup {
-    fn node(&self) -> Result<ApiClient, String> {
-        self.client().map_err(|error| format!("{error:#}"))
+    fn node(&self, permission: Permission) -> Result<ApiClient, String> {
+        self.client(permission)
+            .map_err(|error| format!("{error:#}"))
     }
 
     fn directories(&self) -> Directories {

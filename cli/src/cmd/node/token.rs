@@ -81,6 +81,12 @@ pub(crate) enum Token {
         /// Name of the token.
         name: AgentName,
     },
+    /// Renew a token's spending limit, so that it can spend the whole amount again.
+    #[command(after_help = "Example: mesh30k node token renew editor")]
+    Renew {
+        /// Name of the token.
+        name: AgentName,
+    },
     /// Revoke a token, and cancel its unfinished tasks at once.
     #[command(after_help = "Example: mesh30k node token revoke editor")]
     Revoke { name: AgentName },
@@ -130,6 +136,7 @@ impl Token {
             Self::Use { url } => save(session, &url),
             Self::List => list(session, &owner()?),
             Self::Rotate { name } => rotate(&owner()?, name),
+            Self::Renew { name } => renew(session, &owner()?, name),
             Self::Revoke { name } => revoke(session, &owner()?, name),
             Self::Owner => {
                 let answer = TokenAnswer {
@@ -271,19 +278,31 @@ fn rotate(owner: &ApiClient, name: AgentName) -> Result<Output> {
     Ok(out)
 }
 
-fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
+/// Returns the name of the token that `name` means: that token, or else the one of that member.
+fn existing_name(session: &Session, owner: &ApiClient, name: AgentName) -> Result<AgentName> {
     let is_token = owner
         .call(routes::TOKENS)?
         .iter()
         .any(|row| row.name == name);
     // If the name is neither a token nor a member, pass it on unchanged, so that the node reports
     // the error.
-    let name = if is_token {
+    Ok(if is_token {
         name
     } else {
         name_of_member(session, name).unwrap_or(name)
-    };
+    })
+}
 
+fn renew(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
+    let name = existing_name(session, owner, name)?;
+    let row = owner.call(routes::RENEW_TOKEN.at(&name))?;
+    let left = Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
+    let label = session.token_label(name);
+    Ok(Output::new(&row).with_line(format!("{label} can now spend {left}")))
+}
+
+fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
+    let name = existing_name(session, owner, name)?;
     let answer = owner.call(routes::REVOKE_TOKEN.at(&name))?;
     let mut out =
         Output::new(&answer).with_line(format!("{} is revoked", session.token_label(name)));

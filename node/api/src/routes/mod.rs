@@ -64,9 +64,9 @@ routes! {
     /// Check liveness
     LIVENESS: GET "/healthz", Public => Raw;
     /// Check readiness
-    READINESS: GET "/readyz", ReadMesh => Raw;
+    READINESS: GET "/readyz", Public => Raw;
     /// Get Prometheus metrics
-    METRICS: GET "/metrics", ReadMesh => Raw;
+    METRICS: GET "/metrics", ReadMetrics => Raw;
     /// Get the node's status
     STATUS: GET "/v1/status", ReadMesh => status::Status;
     /// Get this OpenAPI description
@@ -111,6 +111,8 @@ routes! {
     CREATE_TOKEN: POST "/v1/tokens", Administer, with tokens::TokenRequest => tokens::TokenAnswer;
     /// Give a token a new secret
     ROTATE_TOKEN: POST "/v1/tokens/{name}/rotate", Administer, at AgentName => tokens::TokenAnswer;
+    /// Let a token spend its whole limit again
+    RENEW_TOKEN: POST "/v1/tokens/{name}/renew", Administer, at AgentName => tokens::TokenRow;
     /// Revoke a token, and cancel its tasks
     REVOKE_TOKEN: POST "/v1/tokens/{name}/revoke", Administer, at AgentName => tokens::RevokeAnswer;
     /// Create a login token for the dashboard

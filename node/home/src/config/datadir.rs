@@ -46,6 +46,8 @@ pub const PREVIOUS_LOG_FILE: &str = "node.log.1";
 /// The folder in the founder's data directory that has one empty file for each unused validator
 /// token.
 pub const UNUSED_TOKENS_DIR: &str = "validator-tokens";
+/// The folder in the data directory that has the tokens and the attached agents.
+pub const ATTACHED_DIR: &str = "attached";
 /// The copy of the ledger from which a member of a private mesh rebuilds a lost database.
 pub const LEDGER_COPY_FILE: &str = "spare.d/ledger";
 /// An empty file that a restore writes when the owner confirms that the mesh has no other member.
@@ -57,7 +59,7 @@ const STORE_ID_FILE: &str = "store_id";
 const LOST_AND_FOUND: &str = "lost+found";
 /// The subdirectories whose files a node reads when it starts.
 const STATE_FOLDERS: [&str; 7] = [
-    "attached",
+    ATTACHED_DIR,
     "blobs",
     "db",
     "keys",
@@ -387,7 +389,7 @@ impl DataDir {
 
     /// Returns the directory that stores attached agents and their access tokens.
     pub fn attached(&self) -> PathBuf {
-        self.path().join("attached")
+        self.path().join(ATTACHED_DIR)
     }
 }
 

@@ -8,7 +8,8 @@
 //!
 //! What a token has spent changes with every paid call, and is in the node's store. The tokens
 //! themselves are credentials, and are in a file with a spare copy, so that damage to the store
-//! cannot undo a revocation.
+//! cannot undo a revocation. After a restore or a repair of the store, nobody knows what a token
+//! has spent, so it counts as used up until the owner renews it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -27,7 +28,7 @@ use mesh30k_types::caller::Caller;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::store::{Batch, Store, StoreError, Table};
+use crate::store::{Batch, Epoch, Store, StoreError, Table};
 
 /// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal and the node's
 /// user id.
@@ -52,6 +53,9 @@ struct Spender {
     /// The hash of the secret that has replaced the first one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rotated: Option<Hash>,
+    /// The epoch in which the store has all of the token's spending. Version 0.1 did not save it.
+    #[serde(default)]
+    epoch: Option<Epoch>,
     #[serde(skip)]
     spending: Spending,
 }
@@ -65,11 +69,12 @@ struct Spending {
 }
 
 impl Spender {
-    fn new(grant: TokenRequest) -> Self {
+    fn new(grant: TokenRequest, epoch: Epoch) -> Self {
         let spending = Spending::default();
         Self {
             grant,
             rotated: None,
+            epoch: Some(epoch),
             spending,
         }
     }
@@ -128,8 +133,8 @@ pub enum TokenError {
     #[error("a node can have at most {TOKENS_MAX} tokens; revoke one first")]
     TooMany,
     #[error(
-        "this request may cost {wanted}, but token {name} has only {left} left; create another \
-         with `mesh30k node token add`"
+        "this request may cost {wanted}, but token {name} has only {left} left; the node's owner \
+         can run `mesh30k node token renew {name}`, or create another token"
     )]
     Limit {
         name: AgentName,
@@ -226,6 +231,47 @@ fn load_spenders(folder: &Path, store: &Store) -> Result<Spenders, TokenError> {
     Ok(spenders)
 }
 
+/// Marks the tokens that `is_outdated` selects as used up, and moves all to the store's epoch.
+/// Returns the names of those that had something left.
+fn use_up(
+    folder: &Path,
+    store: &Store,
+    spenders: &mut Spenders,
+    is_outdated: impl Fn(&Spender) -> bool,
+) -> Result<Vec<AgentName>, TokenError> {
+    let mut names = Vec::new();
+    let mut batch = Batch::default();
+    for (id, spender) in spenders.iter_mut() {
+        if is_outdated(spender) {
+            let row = spender.row();
+            if row.spent_uftns < row.limit_uftns {
+                names.push(row.name);
+            }
+            // The advances go too, because their refunds may already have been spent.
+            spender.spending = Spending {
+                spent_uftns: row.spent_uftns.max(row.limit_uftns),
+                advances: BTreeMap::new(),
+            };
+            batch.put_json(Table::Spending, &id.0, &spender.spending)?;
+        }
+        spender.epoch = Some(store.epoch());
+    }
+
+    // The file vouches for the counters, so they must be durable first.
+    store.write(batch)?;
+    store.sync()?;
+    private_file::save(&folder.join(FILE), &*spenders)?;
+
+    names.sort_unstable();
+    Ok(names)
+}
+
+/// Marks all spending tokens of a restored node as used up, while it is stopped. Returns the names
+/// of those that had something left.
+pub fn use_up_stored(folder: &Path, store: &Store) -> Result<Vec<AgentName>, TokenError> {
+    use_up(folder, store, &mut load_spenders(folder, store)?, |_| true)
+}
+
 impl Tokens {
     /// Loads the tokens from `folder`, and their spending from `store`. Creates a new owner token
     /// if none is stored, or if the stored one is for an API address other than `api`.
@@ -242,7 +288,20 @@ impl Tokens {
                 owner
             }
         };
-        let spenders = Arc::new(Mutex::new(load_spenders(folder, &store)?));
+
+        let mut spenders = load_spenders(folder, &store)?;
+        let epoch = store.epoch();
+        if spenders.values().any(|it| it.epoch != Some(epoch)) {
+            let is_outdated = |spender: &Spender| spender.epoch.is_some_and(|old| old != epoch);
+            for name in use_up(folder, &store, &mut spenders, is_outdated)? {
+                tracing::warn!(
+                    "the store may have lost what token {name} has spent, so it counts as used up; \
+                     to renew it, run `mesh30k node token renew {name}`"
+                );
+            }
+        }
+
+        let spenders = Arc::new(Mutex::new(spenders));
         let logins = Arc::new(Mutex::new(private_file::load(&folder.join(LOGINS_FILE))?));
         let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
 
@@ -367,7 +426,7 @@ impl Tokens {
             if name.member().is_some() {
                 self.forget_spending(id)?;
             }
-            spenders.insert(id, Spender::new(request));
+            spenders.insert(id, Spender::new(request, self.store.epoch()));
             if spenders.len() > TOKENS_MAX {
                 Err(TokenError::TooMany)
             } else {
@@ -412,7 +471,7 @@ impl Tokens {
             }
             spenders
                 .entry(id)
-                .or_insert_with(|| Spender::new(request))
+                .or_insert_with(|| Spender::new(request, self.store.epoch()))
                 .grant
                 .limit_uftns = limit_uftns;
 
@@ -452,6 +511,29 @@ impl Tokens {
             Ok(())
         })?;
         Ok(token)
+    }
+
+    /// Lets the token called `name` spend its whole limit again. The advances of its unsettled
+    /// tasks still count.
+    ///
+    /// # Errors
+    /// Returns [`TokenError`] if the token is unknown or the change cannot be saved.
+    pub fn renew(&self, name: AgentName) -> Result<TokenRow, TokenError> {
+        let id = self
+            .spenders
+            .lock()
+            .iter()
+            .find(|(_, spender)| spender.grant.name == name)
+            .map(|(id, _)| *id)
+            .ok_or(TokenError::Unknown)?;
+
+        self.spend(id, Batch::default(), |spender| {
+            let advances = spender.spending.advances.values();
+            spender.spending.spent_uftns = Uftns(advances.map(|advance| advance.0).sum());
+            Ok(())
+        })?;
+        self.store.sync()?;
+        self.row(id).ok_or(TokenError::Unknown)
     }
 
     /// Revokes the spending token called `name`.

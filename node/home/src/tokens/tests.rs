@@ -195,3 +195,49 @@ fn deleting_the_owner_token_replaces_it() {
     std::fs::remove_file(path).unwrap();
     assert!(!disk.open().is_owner(&old));
 }
+
+#[test]
+fn token_is_used_up_after_its_store_has_lost_writes_until_it_is_renewed() {
+    let mut disk = Disk::new();
+    let name = "poet".parse().unwrap();
+    let id = Tokens::of_agent(name);
+    disk.open().set_agent_limit(name, Uftns(10)).unwrap();
+    disk.open()
+        .charge_task(id, Hash::ZERO, Uftns(4), Batch::default())
+        .unwrap();
+
+    let backup = tempfile::tempdir().unwrap();
+    disk.store.back_up_to(backup.path()).unwrap();
+    disk.store = Store::open(backup.path()).unwrap();
+    disk.open().settle_task(id, Hash::ZERO, Uftns(1)).unwrap();
+    let refusal = disk.open().charge(id, Uftns(1)).unwrap_err().to_string();
+    assert!(refusal.contains("node token renew poet"), "{refusal}");
+
+    assert_eq!(disk.open().renew(name).unwrap().spent_uftns, Uftns::ZERO);
+    disk.open()
+        .charge_task(id, Hash::ZERO, Uftns(6), Batch::default())
+        .unwrap();
+    assert_eq!(disk.open().renew(name).unwrap().spent_uftns, Uftns(6));
+}
+
+#[test]
+fn token_without_an_epoch_keeps_its_spending_unless_it_is_restored() {
+    let disk = Disk::new();
+    let name = "poet".parse().unwrap();
+    let id = Tokens::of_agent(name);
+    disk.open().set_agent_limit(name, Uftns(10)).unwrap();
+    disk.open().charge(id, Uftns(4)).unwrap();
+    let forget_epoch = || {
+        let file = disk.dir.path().join(FILE);
+        let mut spenders: Spenders = private_file::load(&file).unwrap();
+        spenders.get_mut(&id).unwrap().epoch = None;
+        private_file::save(&file, &spenders).unwrap();
+    };
+
+    forget_epoch();
+    assert_eq!(disk.open().row(id).unwrap().spent_uftns, Uftns(4));
+
+    forget_epoch();
+    assert_eq!(use_up_stored(disk.dir.path(), &disk.store).unwrap(), [name]);
+    assert_eq!(disk.open().row(id).unwrap().spent_uftns, Uftns(10));
+}

@@ -30,8 +30,9 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// The machine on which the stdio server runs. Both methods may block. They are called for every
 /// request, so they must return the current state.
 pub trait Machine: Send + Sync {
-    /// Returns a client with the assistant's token or without a token, but never with the owner's.
-    fn node(&self) -> Result<ApiClient, String>;
+    /// Returns a client for one request that needs `permission`. It has the assistant's token or
+    /// none. Only for [`Permission::ReadMesh`] may it have the user's own.
+    fn node(&self, permission: Permission) -> Result<ApiClient, String>;
 
     /// Returns the local files that tools may use.
     fn directories(&self) -> Directories;
@@ -63,7 +64,7 @@ impl ToolApi {
         endpoint: Endpoint<(), Q, (), A>,
     ) -> Result<A, ToolError> {
         let encoded = endpoint.clone().into_request().map_err(ToolError::new)?;
-        self.check(encoded.method.as_str(), &encoded.target)?;
+        let permission = self.check(encoded.method.as_str(), &encoded.target)?;
 
         match self.upstream.clone() {
             Upstream::InProcess { api, authorization } => {
@@ -71,7 +72,7 @@ impl ToolApi {
                 decode(status, &bytes)
             }
             Upstream::Http(machine) => {
-                over_http(machine, move |client| client.call(endpoint)).await
+                over_http(machine, permission, move |client| client.call(endpoint)).await
             }
         }
     }
@@ -104,9 +105,11 @@ impl ToolApi {
         self.machine().map(Machine::directories).unwrap_or_default()
     }
 
-    fn check(&self, method: &str, path: &str) -> Result<(), ToolError> {
-        if self.permissions.contains(&Permission::of(method, path)) {
-            return Ok(());
+    /// Returns the permission that a request needs, if this tool has it.
+    fn check(&self, method: &str, path: &str) -> Result<Permission, ToolError> {
+        let permission = Permission::of(method, path);
+        if self.permissions.contains(&permission) {
+            return Ok(permission);
         }
         Err(ToolError::new(format!(
             "this tool has no permission for {method} {path:.80}"
@@ -126,10 +129,13 @@ impl Upstream {
 /// Sends a request to the machine's node, on a blocking thread.
 async fn over_http<T: Send + 'static>(
     machine: Arc<dyn Machine>,
+    permission: Permission,
     send: impl FnOnce(&ApiClient) -> Result<T, ClientError> + Send + 'static,
 ) -> Result<T, ToolError> {
     let sent = spawn_blocking("gateway", move || {
-        let client = machine.node().map_err(|reason| no_node(&reason))?;
+        let client = machine
+            .node(permission)
+            .map_err(|reason| no_node(&reason))?;
         send(&client).map_err(explain)
     });
     sent.await.map_err(ToolError::new)?
@@ -146,7 +152,7 @@ async fn council_over_http(
 
     let cancellation = CancellationToken::new();
     let _cancel_on_drop = cancellation.clone().drop_guard();
-    over_http(machine, move |client| {
+    over_http(machine, Permission::Ask, move |client| {
         client.chat_with_progress(&body, |_| {
             if cancellation.is_cancelled() {
                 ControlFlow::Break(())

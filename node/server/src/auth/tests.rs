@@ -30,6 +30,7 @@ fn auth(folder: &tempfile::TempDir) -> Auth {
     Auth {
         tokens,
         hosts: AllowedHosts::default(),
+        network: NetworkKind::Public,
         member: Arc::default(),
         shares: Shares::default(),
         work_shares: Shares::default(),
@@ -61,18 +62,46 @@ fn admitted_with(auth: &Auth, token: &str) -> Vec<String> {
     )
 }
 
+/// Like [`admitted`], without the probes and the dashboard's files, which are always open.
+fn admitted_to_data(auth: &Auth, headers: &[(&str, &str)]) -> Vec<String> {
+    let always_open = ["GET /healthz", "GET /readyz", "GET /", "GET /page/{*file}"];
+    let (open, data): (Vec<String>, Vec<String>) = admitted(auth, headers)
+        .into_iter()
+        .partition(|route| always_open.contains(&route.as_str()));
+    assert_eq!(open, always_open);
+    data
+}
+
 #[test]
-fn everything_but_liveness_needs_a_token_behind_a_proxy() {
+fn private_mesh_needs_a_token_except_for_probes_and_metrics() {
     let folder = tempfile::tempdir().unwrap();
     let mut auth = auth(&folder);
-    let public = ["GET /healthz", "GET /", "GET /page/{*file}"];
-    assert_eq!(admitted(&auth, PROXIED), public);
-    assert_eq!(admitted_with(&auth, "guessed"), public);
+    assert!(admitted(&auth, &[]).contains(&"GET /v1/members".to_owned()));
 
-    auth.hosts.hosts.push("mesh.example.org".to_owned());
-    let mut local = admitted(&auth, &[]);
-    local.retain(|route| !public.contains(&route.as_str()));
-    assert_eq!(local, ["GET /v1/owner"]);
+    auth.network = NetworkKind::Private;
+    for headers in [&[][..], &[("authorization", "Bearer guessed")]] {
+        assert_eq!(
+            admitted_to_data(&auth, headers),
+            ["GET /metrics", "GET /v1/owner"]
+        );
+    }
+}
+
+#[test]
+fn everything_but_the_probes_needs_a_token_behind_a_proxy() {
+    for network in [NetworkKind::Public, NetworkKind::Private] {
+        let folder = tempfile::tempdir().unwrap();
+        let mut auth = auth(&folder);
+        auth.network = network;
+        let guessed = [PROXIED[0], ("authorization", "Bearer guessed")];
+        for headers in [PROXIED, &guessed] {
+            assert_eq!(admitted_to_data(&auth, headers), ["GET /metrics"]);
+        }
+
+        auth.hosts.hosts.push("mesh.example.org".to_owned());
+        assert!(admitted_to_data(&auth, PROXIED).is_empty());
+        assert_eq!(admitted_to_data(&auth, &[]), ["GET /v1/owner"]);
+    }
 }
 
 #[test]

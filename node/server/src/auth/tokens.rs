@@ -1,8 +1,8 @@
 //! Routes that issue and revoke spending tokens and dashboard logins.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
+use axum::{Extension, Json};
 use mesh30k_api::routes;
 use mesh30k_api::tokens::{
     EndedPlans, LoginAnswer, OwnerAnswer, RevokeAnswer, TokenAnswer, TokenRequest, TokenRow,
@@ -10,15 +10,27 @@ use mesh30k_api::tokens::{
 use mesh30k_api::work::Accepted;
 use mesh30k_home::tokens::TokenError;
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_platform::process::own_uid;
+use mesh30k_platform::sockets::client_uid;
 use mesh30k_runtime::clock;
 use mesh30k_tasks::gate;
 use mesh30k_types::agent_name::AgentName;
+use tokio::sync::Mutex;
 
+use super::not_the_owner;
 use crate::http::bearer::token;
+use crate::http::connections::SocketPair;
 use crate::http::extract::{Body, Segment};
 use crate::http::problem::{ApiError, sentence};
+use crate::ledger::blocking;
 use crate::routes::Routes;
 use crate::state::ApiState;
+
+/// Root can read the owner token anyway.
+const ROOT_UID: u32 = 0;
+
+/// Lets one request at a time read the kernel's socket table, because anyone can cause that.
+static SOCKET_LOOKUP: Mutex<()> = Mutex::const_new(());
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
@@ -29,12 +41,33 @@ pub(crate) fn routes() -> Routes {
         .route(routes::CREATE_TOKEN, create)
         .route(routes::REVOKE_TOKEN, revoke)
         .route(routes::ROTATE_TOKEN, rotate)
+        .route(routes::RENEW_TOKEN, renew)
         .route(routes::LOG_IN, log_in)
         .route(routes::REVOKE_LOGINS, log_out_all)
         .route(routes::LOG_OUT, log_out)
 }
 
-async fn owner(State(state): State<ApiState>) -> Answer<OwnerAnswer> {
+/// The directory's path names the owner and the mesh, so other users do not get it.
+async fn owner(
+    State(state): State<ApiState>,
+    Extension(sockets): Extension<SocketPair>,
+) -> Answer<OwnerAnswer> {
+    let turn = SOCKET_LOOKUP.lock().await;
+    let user = blocking(move || {
+        let _turn = turn;
+        client_uid(sockets.client, sockets.server)
+    })
+    .await?;
+
+    // A system that does not tell the user must not lock the owner out. File permissions still
+    // protect the token.
+    if let Ok(Some(uid)) = user
+        && ![own_uid(), ROOT_UID].contains(&uid)
+    {
+        tracing::debug!(uid, "refused to tell another user where the owner token is");
+        return Err(not_the_owner());
+    }
+
     Ok(Json(OwnerAnswer {
         directory: state.tokens().folder().to_owned(),
     }))
@@ -58,6 +91,13 @@ async fn rotate(
 ) -> Answer<TokenAnswer> {
     let token = state.tokens().rotate(name)?;
     Ok(Json(TokenAnswer { token }))
+}
+
+async fn renew(
+    State(state): State<ApiState>,
+    Segment(name): Segment<AgentName>,
+) -> Answer<TokenRow> {
+    Ok(Json(state.tokens().renew(name)?))
 }
 
 async fn revoke(

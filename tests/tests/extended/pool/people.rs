@@ -134,6 +134,7 @@ fn other_users_run_jobs_with_their_own_files_and_see_only_their_own() {
     fs::set_permissions(ana.shell.home(), fs::Permissions::from_mode(0o700)).unwrap();
     let bob = User::new(61_001);
     bob.exits(MESH_FAILED, "mesh30k run -- true", ASK_OWNER);
+    user_without_a_token_learns_nothing(&ana, &bob);
     let app = ana
         .api()
         .with_token(&ok(&ana, "mesh30k node token add editor"));
@@ -233,6 +234,20 @@ fn inputs_of_calls_count_against_their_tokens_quota() {
         "{refusal}"
     );
     call(&other, "b").unwrap();
+}
+
+fn user_without_a_token_learns_nothing(ana: &Member, bob: &User) {
+    let api = ana.api().base().to_owned();
+    for (path, status) in [
+        ("/v1/members", "401"),
+        ("/v1/owner", "401"),
+        ("/healthz", "200"),
+        ("/metrics", "200"),
+    ] {
+        let curl = format!("curl -s -o /dev/null -w '%{{http_code}}' {api}{path}");
+        assert_eq!(bob.ok(&curl), status, "{path}");
+    }
+    bob.is_refused(&format!("mesh30k status --api {api}"), ASK_OWNER);
 }
 
 fn jobs_are_confined_and_bounded(ana: &Member, bob: &User) {

@@ -63,7 +63,7 @@ impl Scene {
         member
             .shell
             .run_ok("agent attach --save tally -- sh tally.sh");
-        member.shell.run_ok("node token add editor");
+        member.shell.run_ok("node token add editor --spend 5");
         member.shell.run_ok("plan run work/nightly.plan --yes");
         let scheduled = member.shell.run(&[
             "plan",
@@ -352,6 +352,7 @@ fn restore_without_leaked_grants(ana: &Member) -> String {
     let restored = unwrapped(&ana.shell.run_ok(&format!("{restore} --keep {keep}")));
     for outcome in [
         "Kept token:editor",
+        "mesh30k node token renew editor",
         "Kept plan:",
         "Revoked token:leaked",
         "Revoked agent:notes",

@@ -10,11 +10,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_chain::database::LedgerImage;
 use mesh30k_home::config::{Layers, datadir};
 use mesh30k_home::keys::keystore::SealedReader;
+use mesh30k_home::store::Store;
+use mesh30k_home::tokens;
 use mesh30k_ledger::types::{NetworkKind, TimeMs};
 use mesh30k_node::backup::archive::{self, Manifest, STORE_ID_FILE};
 use mesh30k_node::data_format;
 use mesh30k_platform::files::{Access, TEMPORARY_SUFFIX, if_present};
 use mesh30k_runtime::clock;
+use mesh30k_types::agent_name::AgentName;
 use serde_json::json;
 
 use super::grants::{self, Grant};
@@ -69,7 +72,7 @@ pub(crate) fn restore(
             || (io::stdin().is_terminal()
                 && is_confirmed("Is this the only member of its mesh?")?));
 
-    let fill = |dir: &Path| -> Result<Vec<Grant>> {
+    let fill = |dir: &Path| -> Result<(Vec<Grant>, Vec<AgentName>)> {
         let lock = datadir::lock(dir)?;
         data_format::record(dir, manifest.data_format)?;
         archive::extract(&mut reader, dir)?;
@@ -83,9 +86,10 @@ pub(crate) fn restore(
         let image =
             LedgerImage::of_backup(dir, scratch.path()).context("its ledger does not open")?;
 
-        grants::review(dir, &image, keep, is_alone, TimeMs(clock::wall_ms()))
+        let grants = grants::review(dir, &image, keep, is_alone, TimeMs(clock::wall_ms()))?;
+        Ok((grants, use_up_tokens(dir)?))
     };
-    let grants = fill_empty(folder.path(), fill).with_context(failed)?;
+    let (grants, used_up) = fill_empty(folder.path(), fill).with_context(failed)?;
 
     // Otherwise the next machine that joins from this home directory would adopt the node.
     claim::take(&folder, None)?;
@@ -104,12 +108,35 @@ pub(crate) fn restore(
         ));
     }
 
-    Ok(report(&folder, config.genesis()?.kind(), is_alone, &grants))
+    let kind = config.genesis()?.kind();
+    Ok(report(&folder, kind, is_alone, &grants, &used_up))
 }
 
-fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant]) -> Output {
+/// Marks the kept tokens as used up, because they may have spent more after the backup. Returns the
+/// names of those that had something left.
+fn use_up_tokens(dir: &Path) -> Result<Vec<AgentName>> {
+    let folder = dir.join(datadir::ATTACHED_DIR);
+    // The review has reported an unreadable file, whose tokens cannot spend either.
+    if !tokens::stored_grants(&folder).is_ok_and(|grants| !grants.is_empty()) {
+        return Ok(Vec::new());
+    }
+    Ok(tokens::use_up_stored(&folder, &Store::open(dir)?)?)
+}
+
+fn report(
+    folder: &NodeDir,
+    kind: NetworkKind,
+    is_alone: bool,
+    grants: &[Grant],
+    used_up: &[AgentName],
+) -> Output {
     let config = folder.config_file();
-    let row = json!({ "config": config.to_string_lossy(), "start": folder.start_command(), "grants": grants });
+    let row = json!({
+        "config": config.to_string_lossy(),
+        "start": folder.start_command(),
+        "grants": grants,
+        "used_up_tokens": used_up,
+    });
     let mut out = Output::new(&row);
 
     out.line(
@@ -119,6 +146,12 @@ fn report(folder: &NodeDir, kind: NetworkKind, is_alone: bool, grants: &[Grant])
     out.line("Everything else is as it was at the backup, including settings and the plan policy.");
     for grant in grants {
         out.line(grant.outcome());
+    }
+    for name in used_up {
+        out.line(format!(
+            "Token {name} counts as used up, because it may have spent more since the backup. \
+             Once the node runs, renew it with `mesh30k node token renew {name}`."
+        ));
     }
 
     out.line("Unfinished tasks continue, but pay no more hosts, because they could pay twice.");

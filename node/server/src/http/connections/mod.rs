@@ -12,7 +12,7 @@ mod stall;
 mod tests;
 
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -100,6 +100,13 @@ impl Limits {
     }
 }
 
+/// The two ends of a TCP connection. Each of its requests has this extension.
+#[derive(Clone, Copy)]
+pub(crate) struct SocketPair {
+    pub(crate) client: SocketAddr,
+    pub(crate) server: SocketAddr,
+}
+
 /// Serves `app` until `stop` is cancelled. Counts the connections that it drops at the limit in
 /// `metrics`.
 pub(crate) async fn serve(
@@ -163,8 +170,12 @@ pub(super) async fn serve_admitted(
             // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of
             // its headers.
             let _ = stream.set_nodelay(true);
+            let Ok(server) = stream.local_addr() else {
+                continue;
+            };
             let served = serve_one(
                 stream,
+                Some(SocketPair { client, server }),
                 Connection::new(&evictable, limits.stall),
                 app.clone(),
                 limits,
@@ -198,6 +209,7 @@ pub(crate) async fn serve_stream(
     let limits = Limits::of_process();
     serve_one(
         stream,
+        None,
         Connection::new(&Arc::default(), limits.stall),
         app,
         limits,
@@ -208,6 +220,7 @@ pub(crate) async fn serve_stream(
 
 async fn serve_one(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    sockets: Option<SocketPair>,
     connection: Arc<Connection>,
     app: Router,
     limits: Limits,
@@ -219,6 +232,9 @@ async fn serve_one(
 
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(Arc::clone(&connection));
+        if let Some(sockets) = sockets {
+            request.extensions_mut().insert(sockets);
+        }
         let busy = connection.begin_request(limits.stall_of(request.uri().path()));
         connection
             .has_unread_body
