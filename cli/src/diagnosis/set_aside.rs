@@ -68,9 +68,7 @@ pub(crate) fn find(dir: &Path) -> Vec<SetAside> {
 }
 
 fn is_searched(name: &Path) -> bool {
-    // The directories in `blobs` are large, and hold only files that are verified by their hash.
     name.components().count() < DEPTH_MAX
-        && name.parent() != Some(Path::new("blobs"))
         && !JOB_FOLDERS.iter().any(|folder| name == Path::new(folder))
 }
 
@@ -99,6 +97,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for name in [
             "abandoned-17/db/CURRENT",
+            "blobs/1/a-5.damaged",
             "db/CURRENT",
             "db.2.damaged/CURRENT",
             "db.2.damaged/archive/a.damaged",
@@ -114,6 +113,7 @@ mod tests {
 
         let expected = [
             ("abandoned-17", 5, Reason::Abandoned),
+            ("blobs/1/a-5.damaged", 5, Reason::Unreadable),
             ("db.2.damaged", 10, Reason::Unreadable),
             ("plans/stored/a.plan.damaged", 5, Reason::Unreadable),
             ("store/lost", 5, Reason::Unreadable),

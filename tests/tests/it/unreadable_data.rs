@@ -49,6 +49,16 @@ fn unreadable_data_stays_and_doctor_names_it() {
     ana.shell.run_ok("node backup --out ana.backup");
     ana.node.take().unwrap().interrupt();
 
+    // A backup that might lack an agent's state is an error.
+    let checkpoint = dir.join("checkpoints/held/7");
+    fs::create_dir_all(&checkpoint).unwrap();
+    let refused = ana.shell.run(&["node", "backup", "--out", "partial"]);
+    assert!(
+        refused.code == Some(1) && unwrapped(&refused.stderr).contains("the state of the agents"),
+        "{refused:?}"
+    );
+    fs::remove_dir(&checkpoint).unwrap();
+
     for mark in ["first", "second"] {
         damage_database(&dir, mark);
         fs::write(dir.join("signlog"), mark).unwrap();

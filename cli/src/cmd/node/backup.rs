@@ -6,7 +6,6 @@
 mod grants;
 mod restoring;
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt as _;
@@ -109,13 +108,9 @@ fn add_node(
     // least as new.
     let replacements = spare::replacements(dir)
         .with_context(|| format!("checking the files in {}", dir.display()))?;
-    let unadopted = unadopted_checkpoints(dir, identity).unwrap_or_else(|error| {
-        note(format_args!(
-            "Warning: the backup may omit the state of agents that were restored recently: \
-             {error:#}."
-        ));
-        BTreeSet::new()
-    });
+    let unadopted = unadopted_checkpoints(dir, identity).context(
+        "cannot back up the state of the agents; make that file readable, or move it away",
+    )?;
     let selection = Selection {
         dir,
         replacements,
