@@ -102,7 +102,8 @@ impl Ask {
             .client
             .chat_with_progress(&request, |progress| printer.print(progress));
         printer.finish(answer.as_ref().ok())?;
-        Ok(show::answer(session, &model, &answer?))
+        let has_limit = self.request.max_tokens.is_some();
+        Ok(show::answer(session, &model, &answer?, has_limit))
     }
 }
 

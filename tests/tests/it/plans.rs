@@ -68,6 +68,7 @@ fn trial_holds_writes_back_and_undo_restores_files() {
     trial_stops_before_an_agent_and_undo_names_it(&ana);
     edit_of_an_input_is_never_lost(&ana);
     name_means_one_folder(&ana);
+    cut_off_answer_fails_unless_the_user_has_set_a_limit(&ana);
     undo_follows_a_crash(&mut ana);
 }
 
@@ -142,6 +143,36 @@ fn apply_writes_the_previewed_bytes(ana: &Member) {
 
     // Both the model call and the job have the plan's purpose.
     ana.prints("market carbon report --by purpose", "luxury 2 ");
+}
+
+fn cut_off_answer_fails_unless_the_user_has_set_a_limit(ana: &Member) {
+    let model = StandIn::start(&ana.shell, "--model wordy --context 2048 --tokens 3000");
+    let _agent = model.attach(&ana.shell, "--model wordy --no-trial");
+    wait_for_servers(&ana.api().as_owner().unwrap(), "wordy", 1);
+    let script = r#"mkdir cut; cd cut; echo '"a"' >questions.jsonl
+        echo 'model.ask(model="wordy", prompt="a");' >all.plan
+        echo 'model.ask(model="wordy", prompt="a", max_tokens=2);' >start.plan
+        echo '{"messages": [{"role": "user", "content": "a"}], "max_tokens": 2}' >start.json"#;
+    sh(ana, script);
+
+    let ask = "ask --model wordy a </dev/null";
+    let batch = "ask --model wordy --input cut/questions.jsonl";
+    let chat = "chat long --model wordy --text a";
+    for (whole, limited) in [
+        (ask, format!("{ask} --max-tokens 2")),
+        (batch, format!("{batch} --max-tokens 2")),
+        (chat, format!("{chat} --max-tokens 2")),
+        ("run wordy --text a", "run wordy <cut/start.json".to_owned()),
+        (
+            "plan run cut/all.plan --yes",
+            "plan run cut/start.plan --yes".to_owned(),
+        ),
+    ] {
+        let failed = sh(ana, &format!("! mesh30k {whole}"));
+        assert!(failed.contains("was cut off"), "{whole}: {failed}");
+        let answer = sh(ana, &format!("mesh30k {limited}"));
+        assert!(answer.contains("w0 w1"), "{limited}: {answer}");
+    }
 }
 
 fn trial_stops_before_an_agent_and_undo_names_it(ana: &Member) {

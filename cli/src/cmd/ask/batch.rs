@@ -39,6 +39,8 @@ struct Answers<'a> {
     rows: Vec<Row>,
     /// For each request, an index into `rows`. A damaged line has no request.
     row_of_request: Vec<usize>,
+    /// For each request, whether it limits the length of its answer.
+    has_limit: Vec<bool>,
     /// Number of rows that have been printed. They are printed in order.
     printed: usize,
     bill: Option<ModelBill>,
@@ -59,11 +61,13 @@ pub(super) fn run(
         model,
         rows: Vec::new(),
         row_of_request: Vec::new(),
+        has_limit: Vec::new(),
         printed: 0,
         bill: None,
     };
     let requests = answers.add_lines(file::read(path)?);
-    let requests = requests.into_iter().map(&complete).collect();
+    let requests: Vec<_> = requests.into_iter().map(&complete).collect();
+    answers.has_limit = requests.iter().map(has_token_limit).collect();
 
     let absolute_path = std::path::absolute(path)?;
     let settings = identity(&complete(RequestBody::default()));
@@ -120,6 +124,12 @@ impl Row {
     }
 }
 
+fn has_token_limit(request: &RequestBody) -> bool {
+    ["max_tokens", "max_completion_tokens"]
+        .iter()
+        .any(|name| request.raw(name).is_some())
+}
+
 impl Answers<'_> {
     /// Adds a row for each line, and returns the requests of the valid lines.
     fn add_lines(&mut self, lines: Vec<Line>) -> Vec<RequestBody> {
@@ -164,6 +174,8 @@ impl Answers<'_> {
                 let mut json = show::to_json(self.session, self.model, &answer);
                 if show::is_tie(&answer) {
                     json["error"] = "the models are tied".into();
+                } else if answer.is_cut_off && !self.has_limit[slot.index] {
+                    json["error"] = show::CUT_OFF.into();
                 } else {
                     slot.save(&json)?;
                 }

@@ -40,6 +40,10 @@ fn author<'a>(model: &'a str, answer: &'a ChatAnswer) -> Option<&'a str> {
     }
 }
 
+/// The error for an answer that ends early, although its request has no limit.
+pub(super) const CUT_OFF: &str = "the answer was cut off by the model's context size or its \
+    server's limit; shorten the question, or pass --max-tokens to accept a part of the answer";
+
 pub(super) fn is_tie(answer: &ChatAnswer) -> bool {
     answer
         .sources
@@ -108,8 +112,14 @@ impl<'a> Printer<'a> {
     }
 }
 
-/// Returns what follows the text of an answer, which the [`Printer`] has printed.
-pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Output {
+/// Returns what follows the text of an answer, which the [`Printer`] has printed. `has_limit` says
+/// whether the user has limited its length.
+pub(super) fn answer(
+    session: &Session,
+    model: &str,
+    answer: &ChatAnswer,
+    has_limit: bool,
+) -> Output {
     let mut out = Output::new(&to_json(session, model, answer));
 
     let council = answer.sources.as_ref().filter(|it| it.calls.len() > 1);
@@ -166,8 +176,10 @@ pub(super) fn answer(session: &Session, model: &str, answer: &ChatAnswer) -> Out
     if answer.text.trim().is_empty() && answer.tool_calls.is_empty() {
         out.fail(anyhow!("the model gave no answer"));
     }
-    if answer.is_cut_off {
-        out.note("Warning: the answer was cut off by --max-tokens or by the model's context size.");
+    if answer.is_cut_off && has_limit {
+        out.hint("The answer was cut off by --max-tokens or by the model's context size.");
+    } else if answer.is_cut_off {
+        out.fail(anyhow!(CUT_OFF));
     }
     if is_tie(answer) {
         out.fail(anyhow!(

@@ -8,7 +8,7 @@ use mesh30k_api::conversations::{ConversationRow, Partner, TurnEvent, TurnReques
 use mesh30k_client::ApiClient;
 use mesh30k_terminal::or_dash;
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::json;
 
 use super::show;
@@ -107,6 +107,13 @@ impl Talk<'_> {
                     _ => String::new(),
                 };
                 failures.push(prefix + &failure.reason);
+            }
+            if let TurnEvent::Answered(answer) = &event
+                && answer.finish_reason == "length"
+                && self.max_tokens.is_none()
+            {
+                first_code.get_or_insert(FailureCode::Incomplete);
+                failures.push("an answer is incomplete; pass --max-tokens".to_owned());
             }
 
             let mut out = match event {

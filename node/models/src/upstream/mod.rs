@@ -29,7 +29,7 @@ pub(crate) use self::http::Address;
 use self::http::{CHUNK_BYTES_MAX, Upstream, error_message};
 pub use self::lookup::{Found, LookupError};
 use self::lookup::{RERANKER_STATUS, check_place};
-use self::text::Text;
+use self::text::{Text, has_token_limit};
 
 /// Maximum number of tokens in the answer to a trial, so that a slow or thinking model attaches
 /// quickly.
@@ -337,6 +337,12 @@ impl Model {
         }
 
         let text = self.ask(Endpoint::Chat, &request, &overrides, call)?;
+        if text.is_cut_off && offer.kind == OfferKind::Task && !has_token_limit(&request) {
+            return Err(FailRequest::permanent(
+                "the answer was cut off by the model's context size or its server's limit; \
+                 shorten the input, or ask for a shorter answer",
+            ));
+        }
         let Some((status, message)) = &text.error else {
             return Ok(text);
         };

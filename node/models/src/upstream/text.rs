@@ -1,9 +1,11 @@
 //! Extracts the text of a model server's answer, for calls that are text in, text out.
 
-use mesh30k_agents_core::{OUTPUT_BYTES_MAX, Usage};
+use mesh30k_agents_core::{Endpoint, OUTPUT_BYTES_MAX, Usage};
 use mesh30k_api::work::FailRequest;
 use mesh30k_models_core::calls::{ANSWER_BYTES_MAX, Completion, Ending, Format, Head, Payload};
 use mesh30k_models_core::sse::{Event, EventParser};
+use mesh30k_types::json::parse_untrusted;
+use serde_json::Value;
 
 use super::http::error_message;
 
@@ -12,6 +14,8 @@ use super::http::error_message;
 pub(super) struct Text {
     pub(super) content: String,
     pub(super) has_reasoning: bool,
+    /// Whether a token limit or the context size has ended the answer.
+    pub(super) is_cut_off: bool,
     /// The length of the vector, if the answer is an embedding.
     pub(super) dimensions: Option<usize>,
     /// Whether that vector has only zeros.
@@ -76,6 +80,8 @@ impl Text {
         }
 
         self.content = self.completion.text().to_owned();
+        let choice = self.completion.choices.first();
+        self.is_cut_off = choice.is_some_and(|it| it.finish_reason.as_deref() == Some("length"));
         self.has_reasoning = self
             .completion
             .choices
@@ -106,4 +112,11 @@ impl Text {
             self.error = Some((status.unwrap_or(500), error_message(bytes)));
         }
     }
+}
+
+/// Returns whether a chat request limits the length of its answer.
+pub(super) fn has_token_limit(request: &str) -> bool {
+    let fields = Endpoint::Chat.info().limit_fields;
+    parse_untrusted::<Value>(request.as_bytes())
+        .is_ok_and(|body| fields.iter().any(|name| !body[*name].is_null()))
 }

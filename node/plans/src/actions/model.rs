@@ -158,6 +158,15 @@ async fn answer(
         .bill
         .map_or((Uftns::ZERO, 0), |it| (it.cost_uftns, it.carbon_ug));
 
+    let choice = summary.completion.choices.first();
+    let is_cut_off = choice.is_some_and(|it| it.finish_reason.as_deref() == Some("length"));
+    if is_cut_off && call.arguments.get("max_tokens").is_none() {
+        return Err(Failure::failed(format!(
+            "the answer was cut off by the default limit of {MAX_TOKENS_DEFAULT} tokens, or by the \
+             model's context size; set `max_tokens`"
+        )));
+    }
+
     let text = summary.completion.text().to_owned();
     let Some(sources) = summary.sources() else {
         let chosen = summary
@@ -188,13 +197,7 @@ async fn answer(
     if sources.outcome == Outcome::Tied {
         return Err(Failure::failed(text.replace('\n', " ")));
     }
-    if summary
-        .completion
-        .choices
-        .first()
-        .is_some_and(|choice| choice.finish_reason.as_deref() == Some("length"))
-        && call.action.name == COUNCIL_ACTION
-    {
+    if is_cut_off && call.action.name == COUNCIL_ACTION {
         return Err(Failure::failed(
             "the council's answer was cut off; raise `max_tokens`",
         ));
