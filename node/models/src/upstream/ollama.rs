@@ -75,6 +75,10 @@ impl Model {
         let Some(with_canary) = self.render(&prompt.with_canary(), call)? else {
             return Ok(None);
         };
+        // This spares most requests a second round trip.
+        if matches!(&with_canary, Rendering::Text(text) if prompt.is_canary_in(text)) {
+            return Ok(Some(true));
+        }
         Ok(self.render(prompt, call)?.map(|plain| plain != with_canary))
     }
 

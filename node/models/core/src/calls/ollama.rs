@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 
 use super::payload::{field, items, text};
 
+/// A short text that few prompts contain.
+const CANARY: &str = "qzx";
+
 /// The prompt of a request in the form of a chat completion.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ChatPrompt {
@@ -66,9 +69,15 @@ impl ChatPrompt {
         let is_system = |message: &&Value| text(message, "role") == "system";
         let start = self.messages.iter().take_while(is_system).count();
         // Some templates require alternating roles.
-        let canary = [message("user", "x"), message("assistant", "x")];
+        let canary = [message("user", CANARY), message("assistant", CANARY)];
         longer.messages.splice(start..start, canary);
         longer
+    }
+
+    /// Returns whether `rendered` has a canary that cannot come from this prompt's own text.
+    pub fn is_canary_in(&self, rendered: &str) -> bool {
+        let mut parts = self.messages.iter().chain(&self.tools);
+        rendered.contains(CANARY) && !parts.any(|part| part.to_string().contains(CANARY))
     }
 
     /// Returns a request to which Ollama answers with the prompt that the model would get. A
@@ -255,7 +264,7 @@ mod tests {
         );
         assert_eq!(
             expected.unwrap().with_canary().messages[1],
-            message("user", "x")
+            message("user", CANARY)
         );
     }
 
