@@ -104,13 +104,13 @@ test('voters that agree spare the strongest model', async () => {
   await shows(page, '#ask-said', /^The models agree on the final answer\. Votes: 2 for 42\.$/);
   await hasRows('#ask-calls', 3, [['small voter, on ana', '42', 'agrees'], ['large voter, on ben', '42', 'chosen']]);
   assert.deepEqual(medium.log, []);
-  assert.equal(await page.textContent('#ask-answer'), large.log[0].answer);
+  assert.equal(await page.textContent('#ask-answer'), '42');
   assert.equal(await tile('Stronger model'), 'not asked');
 });
 
 test('a disagreement shows each vote, and the bill of all calls', async () => {
   await ask('council', 'What is 20 * 7?');
-  await shows(page, '#ask-said', /^Too few voters agreed, so this is the answer of medium\. Votes: 2 for 140; 1 for 152\.$/);
+  await shows(page, '#ask-said', /^Too few voters agreed on a whole answer, so this is the answer of medium\. Votes: 2 for 140; 1 for 152\.$/);
   const calls = [small, large, medium].flatMap((model) => model.log);
   const shown = await rows('#ask-calls');
   assert.deepEqual(shown.map((row) => [row[0], row[2]]), [['small voter, on ana', 'disagrees'], ['large voter, on ben', 'agrees'], ['medium strongest, on ben', 'chosen']]);
