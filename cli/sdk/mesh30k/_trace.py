@@ -43,16 +43,11 @@ class Trace:
     """
 
     def __init__(self, directory: str, wanted: str, aliases: Mapping[str, str]) -> None:
-        self._watched: list[str] = []
-        # A host gives a job one directory for both, but only the files in TMPDIR are meant to be discarded.
-        if os.environ["HOME"] == os.environ["TMPDIR"]:
-            for variable, name in (("HOME", ".h"), ("TMPDIR", ".t")):
-                os.environ[variable] += f"/{name}"
-                os.makedirs(os.environ[variable], exist_ok=True)
-            if "XDG_CACHE_HOME" in os.environ:
-                with suppress(FileExistsError):
-                    os.symlink(os.environ["XDG_CACHE_HOME"], f"{os.environ['HOME']}/.cache")
-            self._watched = [os.environ["HOME"], os.path.dirname(os.environ["HOME"])]
+        home, scratch = os.environ["HOME"], os.environ["TMPDIR"]
+        # A home that the caller has chosen is not beside TMPDIR. Only with namespaces does the job have its own /tmp.
+        self._watched = [home] if os.path.dirname(home) == os.path.dirname(scratch) else []
+        if os.path.dirname(scratch) == "/" and scratch != "/tmp":
+            self._watched.append("/tmp")
         # These lead to the host's own directories below /tmp, such as a data set.
         self._mount_points = {f"{top}/{name}" for top in self._watched for name in os.listdir(top)}
         self._known_files: set[str] = set()

@@ -51,8 +51,8 @@ pub const INTERVAL_MS_MIN: u64 = 1_000;
 )]
 #[serde(deny_unknown_fields)]
 pub struct CheckpointPolicy {
-    /// A directory or a file, relative to the working directory. No checkpoint is taken while the
-    /// program writes there. An interactive job needs none, because any change of its files counts.
+    /// A directory or a file, relative to the working directory. A run continues only from a
+    /// save that is known to be whole. An interactive job needs none, because any change of its files counts.
     pub path: Option<String>,
     /// The time between two checkpoints, in milliseconds.
     pub interval_ms: u64,
@@ -67,8 +67,23 @@ pub struct Checkpoint {
     /// The total run time up to this checkpoint, including that of earlier runs. Of two
     /// checkpoints, the one with more progress wins.
     pub progress_ms: u64,
-    /// False if its host has only guessed that the program's save was complete.
+    /// Whether the program's save is known to be whole, or the user has chosen this checkpoint.
+    /// A run continues only from such a checkpoint.
     pub is_confirmed: bool,
+}
+
+/// One of the checkpoints that a part keeps, from which a retry continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CheckpointChoice {
+    /// The one with the most progress, even if it is unconfirmed.
+    Last,
+    /// The one before that.
+    Previous,
+    /// The last one that is known to be whole.
+    Confirmed,
+    /// The part starts from the beginning.
+    None,
 }
 
 impl CheckpointPolicy {

@@ -3,6 +3,9 @@
 //! An archive is a 4-byte little-endian length, an [`OutputIndex`] of that length, and then the
 //! contents of stdout, stderr and each file, in this order and without padding. It can be written
 //! and read as a stream.
+//!
+//! The paths of a native job's files are relative to its working directory, except for those below
+//! [`HOME_DIR`] and [`TMP_DIR`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -23,6 +26,12 @@ pub const INDEX_ENTRY_BYTES: usize = 12;
 /// Maximum length of the text in an [`Exit`], in bytes. It is stored and shown on terminals, so it
 /// has no control characters.
 pub const EXIT_TEXT_BYTES_MAX: usize = 2_048;
+/// The directory of an archive or a checkpoint that has the files from the job's `$HOME`.
+pub const HOME_DIR: &str = ".job-home";
+/// The same for its `/tmp`, which is not its `$TMPDIR`.
+pub const TMP_DIR: &str = ".job-tmp";
+/// A link that cannot be created safely is saved as a file with this suffix, which holds its target.
+pub const LINK_SUFFIX: &str = ".symlink";
 /// Maximum number of paths that a [`PathSample`] names.
 const SAMPLE_PATHS_MAX: usize = 10;
 /// Maximum length of a path in a [`PathSample`], in characters.
@@ -165,13 +174,15 @@ pub enum Omission {
     Deleted,
     #[error("not returned, because only out/ is")]
     OutsideOutDir,
-    #[error("left in the job's $HOME or $TMPDIR, and not returned")]
-    Temporary,
-    #[error("symbolic links are not returned")]
+    #[error("left in the job's $HOME or /tmp, and not returned; write results to out/")]
+    OutsideWorkDir,
+    #[error("not returned, because it is a symbolic link; write a copy")]
     Link,
-    #[error("devices, FIFOs and sockets are not returned")]
+    #[error("not returned, because it is a device, a FIFO or a socket; create it in $TMPDIR")]
     Special,
-    #[error("not returned, because the name is too long, has a backslash or is not UTF-8")]
+    #[error(
+        "not returned, because the name is reserved or too long, has a backslash or is not UTF-8"
+    )]
     InvalidName,
     #[error("not returned, because sparse files have over 1 GiB of holes; compress them")]
     Sparse,
@@ -323,6 +334,32 @@ impl OutputIndex {
         }
         bytes
     }
+}
+
+/// Returns whether this path of an archive is in the job's `$HOME` or `/tmp`.
+pub fn is_outside_work_dir(path: &str) -> bool {
+    matches!(path.split('/').next(), Some(HOME_DIR | TMP_DIR))
+}
+
+/// Returns the path under which a file of an archive is saved. [`HOME_DIR`] and [`TMP_DIR`] lose
+/// their dot, so that the user sees them, and can send them to another job.
+pub fn saved_path(path: &str) -> &str {
+    let visible = path.strip_prefix('.').filter(|_| is_outside_work_dir(path));
+    visible.unwrap_or(path)
+}
+
+/// Returns whether this path is in a hidden entry of the job's `$HOME` or `/tmp`, where tools keep
+/// their settings. Such a file comes back like any other, but no message lists it. The path may be
+/// a [saved](saved_path) one, below the directory of its part.
+pub fn is_setting(path: &str) -> bool {
+    let is_top = |dir: &str| {
+        [HOME_DIR, TMP_DIR]
+            .map(saved_path)
+            .contains(&saved_path(dir))
+    };
+    let names = path.split('/');
+    let mut pairs = names.clone().zip(names.skip(1));
+    pairs.any(|(dir, name)| name.starts_with('.') && is_top(dir))
 }
 
 /// Returns the archive of a program that wrote no files.

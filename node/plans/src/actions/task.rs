@@ -158,7 +158,7 @@ pub(crate) fn output(
 fn check_complete(index: &OutputIndex) -> Result<(), Failure> {
     for (omission, paths) in &index.omitted {
         let is_harmless = match omission {
-            Omission::Deleted | Omission::Temporary => true,
+            Omission::Deleted => true,
             Omission::OutsideOutDir => !index.files.is_empty(),
             _ => false,
         };

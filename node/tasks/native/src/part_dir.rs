@@ -13,7 +13,9 @@ use mesh30k_types::output::LogStream;
 /// The entries of a sandbox's directory.
 pub(crate) const WORK: &str = "job";
 pub(crate) const OUT: &str = "job/out";
-pub(crate) const TEMP: &str = "tmp";
+pub(crate) const HOME: &str = "home";
+pub(crate) const SCRATCH: &str = "tmp";
+pub(crate) const TEMP: &str = "root-tmp";
 pub(crate) const SHARED_MEMORY: &str = "shm";
 /// Holds the file with the part's stdin.
 pub(crate) const STDIN: &str = "in";
@@ -28,7 +30,17 @@ impl PartDir {
         self.0.join(WORK)
     }
 
-    /// The job's `$TMPDIR` and `$HOME`.
+    /// The job's `$HOME`.
+    pub(crate) fn home(&self) -> PathBuf {
+        self.0.join(HOME)
+    }
+
+    /// The job's `$TMPDIR`, whose files do not come back.
+    pub(crate) fn scratch(&self) -> PathBuf {
+        self.0.join(SCRATCH)
+    }
+
+    /// The job's `/tmp`, if it runs in bubblewrap.
     pub(crate) fn temp(&self) -> PathBuf {
         self.0.join(TEMP)
     }

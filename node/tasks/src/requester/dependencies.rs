@@ -19,7 +19,9 @@ use mesh30k_tasks_core::status::TaskState;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::caller::Payer;
 use mesh30k_types::failure::Failure;
-use mesh30k_types::output::{Omission, OutputIndex, PathSample};
+use mesh30k_types::output::{
+    Omission, OutputIndex, PathSample, is_outside_work_dir, is_setting, saved_path,
+};
 use parking_lot::Mutex;
 
 use super::backlog::Admission;
@@ -323,6 +325,10 @@ impl Dependency {
 
             archive.seek(SeekFrom::Start(start))?;
             for (path, bytes) in &index.files {
+                if is_setting(path) {
+                    archive.seek_relative(bytes.cast_signed())?;
+                    continue;
+                }
                 blobs.make_disk_room(*bytes)?;
                 let temp = blobs.temp_file();
                 io::copy(
@@ -332,7 +338,7 @@ impl Dependency {
                 let file = blobs.import(me, temp.path())?;
                 written.add(
                     part,
-                    path,
+                    saved_path(path),
                     TreeEntry::of_file(file.blob(), index.executables.contains(path)),
                 )?;
                 files.push(file);
@@ -348,7 +354,9 @@ impl Dependency {
                     .into_iter()
                     .map(|path| (path, TreeEntry::Directory)),
             ) {
-                written.add(part, &path, entry)?;
+                if !is_outside_work_dir(&path) {
+                    written.add(part, &path, entry)?;
+                }
             }
             for (omission, paths) in index.omitted {
                 omitted.entry(omission).or_default().merge(&paths);

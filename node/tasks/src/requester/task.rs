@@ -325,9 +325,15 @@ impl Task {
                      code again",
                 );
             }
-            _ => self.renew_secrets(secrets).await?,
+            _ => {}
         }
+        let choices = task.record().choose_checkpoints(None, failed);
+        let choices = choices.map_err(|refusal| TaskError::Conflict(refusal.detail))?;
+        self.renew_secrets(secrets).await?;
 
+        for choice in choices {
+            task.log(choice);
+        }
         if let Some(resources) = resources {
             task.log(Event::LimitsChanged(resources));
         }

@@ -54,6 +54,7 @@ impl Dispatcher<'_> {
         } else {
             resumed
                 .or_else(|| self.return_to_host(record, recent, now))
+                .or_else(|| self.leave_choice_to_user(record))
                 .or_else(|| self.use_grant(record, now))
                 .or_else(|| self.give_up_review(now))
                 .or_else(|| self.finish_move(record, now))
@@ -174,6 +175,14 @@ impl Dispatcher<'_> {
             UNREPEATABLE_RETURN_MS
         };
         !self.is_survey_partial() && now.since_ms(self.started) > wait_ms
+    }
+
+    /// Fails a part whose runs have ended with an unconfirmed checkpoint.
+    fn leave_choice_to_user(&self, record: &TaskRecord) -> Option<(u32, Action)> {
+        let part = record
+            .unconfirmed_parts()
+            .find(|part| self.attempt_count(*part) == 0 && self.returning_to(*part).is_none())?;
+        Some((part, Action::Fail(record.unconfirmed_failure(part))))
     }
 
     /// Starts a withdrawn part on the host that was chosen for it.

@@ -431,7 +431,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         let resume = self
             .effects
             .record()
-            .checkpoint(part)
+            .confirmed_checkpoint(part)
             .filter(|_| !is_resumed);
         let detail = match resume {
             _ if !is_shown => String::new(),

@@ -1,9 +1,10 @@
-//! The checkpoints of a task's parts. A part continues from the one with the most progress. That
-//! checkpoint may be torn (copied in the middle of a save), so the part also keeps the one before
-//! it, and the last confirmed one.
+//! The checkpoints of a task's parts. A part continues only from a confirmed one. If its last one is
+//! unconfirmed, it may be torn (copied in the middle of a save), so the part keeps that, the one
+//! before it and the last confirmed one, and its user chooses.
 
 use mesh30k_ledger::types::{SpanMs, TimeMs, plain_line};
-use mesh30k_types::checkpoint::{Checkpoint, MARKER};
+use mesh30k_types::checkpoint::{Checkpoint, CheckpointChoice, MARKER};
+use mesh30k_types::failure::Failure;
 
 use super::{Event, TaskRecord};
 use crate::status::Stage;
@@ -19,35 +20,20 @@ pub(super) struct PartCheckpoints {
     latest: Option<Checkpoint>,
     previous: Option<Checkpoint>,
     confirmed: Option<Checkpoint>,
-    doubt: Option<Doubt>,
-}
-
-/// The last time that a part continued from an unconfirmed checkpoint.
-#[derive(Clone, Copy, Debug)]
-struct Doubt {
-    progress_ms: u64,
-    /// The checkpoint before the unconfirmed one. Newer checkpoints do not replace it, because the
-    /// user may read the warning days later.
-    previous: Option<Checkpoint>,
 }
 
 impl TaskRecord {
-    /// Returns the checkpoint from which a part's next run continues.
+    /// Returns a part's checkpoint with the most progress.
     pub fn checkpoint(&self, part: u32) -> Option<Checkpoint> {
         self.checkpoints.get(&part)?.latest
     }
 
-    /// Returns the checkpoint before the last unconfirmed one from which a part has continued, or
-    /// else the one before its latest.
+    /// Returns the checkpoint before a part's latest.
     pub fn previous_checkpoint(&self, part: u32) -> Option<Checkpoint> {
-        let checkpoints = self.checkpoints.get(&part)?;
-        checkpoints
-            .doubt
-            .and_then(|doubt| doubt.previous)
-            .or(checkpoints.previous)
+        self.checkpoints.get(&part)?.previous
     }
 
-    /// Returns a part's last confirmed checkpoint.
+    /// Returns a part's last confirmed checkpoint, from which its next run continues.
     pub fn confirmed_checkpoint(&self, part: u32) -> Option<Checkpoint> {
         self.checkpoints.get(&part)?.confirmed
     }
@@ -55,12 +41,10 @@ impl TaskRecord {
     /// Returns the checkpoints that a part keeps. One may occur twice.
     pub fn checkpoints_of(&self, part: u32) -> impl Iterator<Item = Checkpoint> {
         let checkpoints = self.checkpoints.get(&part).copied().unwrap_or_default();
-        let before_doubt = checkpoints.doubt.and_then(|doubt| doubt.previous);
         [
             checkpoints.latest,
             checkpoints.previous,
             checkpoints.confirmed,
-            before_doubt,
         ]
         .into_iter()
         .flatten()
@@ -113,38 +97,76 @@ impl TaskRecord {
         ))
     }
 
-    /// Returns a warning that a part has continued from an unconfirmed checkpoint, with what its
-    /// user can do.
-    pub(super) fn unconfirmed_warning(&self) -> Option<String> {
-        let mut doubted = self.checkpoints.iter().filter_map(|(part, checkpoints)| {
-            Some((part, checkpoints.confirmed, checkpoints.doubt?))
-        });
-        let (part, confirmed, doubt) = doubted.next()?;
-        let parts = match doubted.count() {
-            0 => format!("part {part}"),
-            others => format!("part {part}, like {others} more,"),
-        };
+    /// Returns the waiting parts whose last checkpoint is unconfirmed.
+    pub(crate) fn unconfirmed_parts(&self) -> impl Iterator<Item = u32> {
+        let parts = self.checkpoints.keys().copied();
+        parts.filter(|part| self.is_unconfirmed(*part) && self.waiting.contains(part))
+    }
 
-        let command = format!(
-            "mesh30k task files {} --part {part} --out DIR --from-checkpoint",
-            self.id.short()
-        );
-        let has_confirmed = confirmed.is_some_and(|it| it.progress_ms < doubt.progress_ms);
-        let earlier = match doubt.previous {
-            Some(previous) if has_confirmed && !previous.is_confirmed => format!(
-                "`{command}=previous` saves the one before it, and `=confirmed` the last confirmed \
-                 one"
-            ),
-            Some(_) => format!("`{command}=previous` saves the one before it"),
-            None => "there is no earlier one".to_owned(),
-        };
+    fn is_unconfirmed(&self, part: u32) -> bool {
+        self.checkpoint(part).is_some_and(|last| !last.is_confirmed)
+    }
 
-        Some(format!(
-            "{parts} continued from an unconfirmed checkpoint after {}, which may mix the files of \
-             two saves; {earlier}. To confirm a save, rename it to the path of --checkpoint, or \
-             remove the file {MARKER} in that directory before the save and create it afterwards",
-            SpanMs(doubt.progress_ms)
+    /// Says why a part with an unconfirmed checkpoint does not continue, and what its user can do.
+    pub(crate) fn unconfirmed_failure(&self, part: u32) -> Failure {
+        let id = self.id.short();
+        let progress = |checkpoint: Checkpoint| SpanMs(checkpoint.progress_ms);
+        let mut choices = Vec::new();
+        for (name, checkpoint) in [
+            ("last", self.checkpoint(part)),
+            ("previous", self.previous_checkpoint(part)),
+            ("confirmed", self.confirmed_checkpoint(part)),
+        ] {
+            choices.extend(checkpoint.map(|it| format!("{name} (after {})", progress(it))));
+        }
+
+        Failure::incomplete(format!(
+            "the part's last checkpoint is unconfirmed, so it may mix the files of two saves. See \
+             them with `mesh30k task files {id} --part {part} --from-checkpoint`. If they are whole, \
+             run `mesh30k task retry {id} --failed --from-checkpoint last`. The choices are {}, \
+             and none (from the beginning). To confirm its saves, let the program remove the file \
+             {MARKER} in the directory of --checkpoint before each save, and create it afterwards",
+            choices.join(", ")
         ))
+    }
+
+    /// Returns the events that apply a user's `choice` to the parts that a retry runs again. With
+    /// `failed`, those include the parts with a non-zero exit code.
+    ///
+    /// # Errors
+    /// Fails if a part lacks that checkpoint, or needs a choice and there is none.
+    pub fn choose_checkpoints(
+        &self,
+        choice: Option<CheckpointChoice>,
+        failed: bool,
+    ) -> Result<Vec<Event>, Failure> {
+        let mut events = Vec::new();
+        for (&part, kept) in &self.checkpoints {
+            let state = self.parts.get(part as usize);
+            if !failed && state.is_some_and(|it| it.result().is_some() && !it.is_stopped()) {
+                continue;
+            }
+
+            // A host that was silent at the end may have finished the part.
+            let is_detached = self.detached.iter().any(|(of, _)| *of == part);
+            let checkpoint = match choice {
+                None if self.is_unconfirmed(part) && !is_detached => {
+                    return Err(self.unconfirmed_failure(part));
+                }
+                None => continue,
+                Some(CheckpointChoice::Last) => kept.latest,
+                Some(CheckpointChoice::Previous) => kept.previous,
+                Some(CheckpointChoice::Confirmed) => kept.confirmed,
+                Some(CheckpointChoice::None) => None,
+            };
+            if checkpoint.is_none() && choice != Some(CheckpointChoice::None) {
+                return Err(Failure::invalid(format!(
+                    "part {part} has no such checkpoint; choose last or none"
+                )));
+            }
+            events.push(Event::CheckpointChosen { part, checkpoint });
+        }
+        Ok(events)
     }
 
     pub(super) fn on_checkpointed(&mut self, part: u32, checkpoint: Checkpoint) {
@@ -158,29 +180,38 @@ impl TaskRecord {
         }
     }
 
-    /// Notes that a new run of `part` continues from its checkpoint, if it has one.
-    pub(super) fn on_continued(&mut self, part: u32) {
-        if let Some(checkpoints) = self.checkpoints.get_mut(&part)
-            && let Some(latest) = checkpoints.latest.filter(|latest| !latest.is_confirmed)
-        {
-            checkpoints.doubt = Some(Doubt {
-                progress_ms: latest.progress_ms,
-                previous: checkpoints.previous,
-            });
-        }
+    /// The user vouches for the chosen checkpoint, so it counts as confirmed.
+    pub(super) fn on_checkpoint_chosen(&mut self, part: u32, chosen: Option<Checkpoint>) {
+        let Some(kept) = self.checkpoints.remove(&part) else {
+            return;
+        };
+        let Some(chosen) = chosen else { return };
+
+        let confirmed = Some(Checkpoint {
+            is_confirmed: true,
+            ..chosen
+        });
+        // If the choice turns out to be torn, the user can still go back.
+        let mut earlier = [kept.previous, kept.confirmed].into_iter().flatten();
+        let previous = earlier.find(|it| it.progress_ms < chosen.progress_ms);
+        let checkpoints = PartCheckpoints {
+            latest: confirmed,
+            previous,
+            confirmed,
+        };
+        self.checkpoints.insert(part, checkpoints);
     }
 
-    /// Drops the checkpoints of a part that has succeeded, except those that a warning offers.
-    pub(super) fn drop_checkpoints(&mut self, part: u32) {
-        if let Some(checkpoints) = self.checkpoints.remove(&part)
-            && checkpoints.doubt.is_some()
-        {
-            let offered = PartCheckpoints {
-                latest: None,
-                previous: None,
-                ..checkpoints
-            };
-            self.checkpoints.insert(part, offered);
+    /// Notes a new run of `part`. Despite an unconfirmed checkpoint, one starts beside a run whose
+    /// host is silent, because failing the part would end a run that may be healthy.
+    pub(super) fn on_continued(&mut self, part: u32) {
+        if self.is_unconfirmed(part) && self.waiting.contains(&part) {
+            let id = self.id.short();
+            self.on_warned(format!(
+                "part {part} started again without its last checkpoint, which is unconfirmed; to \
+                 continue from that, cancel the task, and run \
+                 `mesh30k task retry {id} --from-checkpoint last`"
+            ));
         }
     }
 

@@ -355,4 +355,10 @@ pub enum Event {
         part: u32,
         result: PartResult,
     },
+    /// The user has chosen from which checkpoint a part continues, if from any. It precedes a
+    /// retry.
+    CheckpointChosen {
+        part: u32,
+        checkpoint: Option<Checkpoint>,
+    },
 }

@@ -207,7 +207,7 @@ impl TaskRecord {
                     attempt,
                 };
                 let resumed_ms = self
-                    .checkpoint(part)
+                    .confirmed_checkpoint(part)
                     .map_or(0, |checkpoint| checkpoint.progress_ms);
                 self.on_placed(
                     PlacedRun {
@@ -228,6 +228,9 @@ impl TaskRecord {
             } => self.on_running(part, on, TimeMs(at.0.saturating_sub(running_ms))),
             Event::Abandoned { part, on } => self.give_up_runs(part, |run| run.on == on),
             Event::Checkpointed { part, checkpoint } => self.on_checkpointed(part, checkpoint),
+            Event::CheckpointChosen { part, checkpoint } => {
+                self.on_checkpoint_chosen(part, checkpoint)
+            }
             Event::CheckpointLost { part } => self.on_checkpoint_lost(at, part),
             Event::Warned { warning } => self.on_warned(warning),
             Event::ModelCallsCharged { total } => self.model_calls_cost = total,
@@ -480,7 +483,6 @@ impl TaskRecord {
             .chain(self.debt_warnings())
             .chain(self.version_warning())
             .chain(self.detached_warning())
-            .chain(self.unconfirmed_warning())
             .chain(self.checkpoint_warning())
             .collect()
     }
@@ -565,7 +567,7 @@ impl TaskRecord {
             self.keep_winner(at, part, run.host, run.agent);
         }
         if result.exit.code() == 0 {
-            self.drop_checkpoints(part);
+            self.checkpoints.remove(&part);
         }
 
         self.set(part, PartState::Done(Box::new(result)));

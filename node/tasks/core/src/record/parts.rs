@@ -95,7 +95,7 @@ impl PartState {
 
     /// Returns whether the part was stopped while it ran. It has the files so far, but must run
     /// again.
-    fn is_stopped(&self) -> bool {
+    pub(super) fn is_stopped(&self) -> bool {
         self.result()
             .is_some_and(|result| result.exit == Exit::Stopped)
     }

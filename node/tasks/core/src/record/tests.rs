@@ -5,7 +5,7 @@ use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::caller::Caller;
-use mesh30k_types::checkpoint::Checkpoint;
+use mesh30k_types::checkpoint::{Checkpoint, CheckpointChoice};
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{JobError, Limits};
 use mesh30k_types::output::Exit;
@@ -970,34 +970,31 @@ fn host_that_returns_with_an_old_checkpoint_does_not_replace_a_newer_one() {
 }
 
 #[test]
-fn part_that_continues_from_a_guess_warns_and_keeps_the_earlier_checkpoints() {
-    let mut record = TaskRecord::new(&submission());
-    let save = |record: &mut TaskRecord, progress_ms: u64, is_confirmed| {
-        let checkpoint = Checkpoint {
-            tree: BlobRef::of(&progress_ms.to_le_bytes()),
-            progress_ms,
-            is_confirmed,
-        };
-        record.on_checkpointed(0, checkpoint);
-    };
-    save(&mut record, 1, true);
-    record.on_continued(0);
-    save(&mut record, 2, false);
-    save(&mut record, 3, false);
-    assert!(record.warnings().is_empty());
+fn user_chooses_how_a_part_with_an_unconfirmed_checkpoint_continues() {
+    for (choice, expected) in [
+        (CheckpointChoice::Last, Some(3)),
+        (CheckpointChoice::Previous, Some(2)),
+        (CheckpointChoice::Confirmed, Some(1)),
+        (CheckpointChoice::None, None),
+    ] {
+        let mut record = TaskRecord::new(&submission());
+        for progress_ms in 1..=3_u64 {
+            let checkpoint = Checkpoint {
+                tree: BlobRef::of(&progress_ms.to_le_bytes()),
+                progress_ms,
+                is_confirmed: progress_ms == 1,
+            };
+            record.on_checkpointed(0, checkpoint);
+        }
+        assert!(record.unconfirmed_parts().eq([0]));
+        let refusal = record.choose_checkpoints(None, false).unwrap_err();
+        assert!(refusal.detail.contains("--from-checkpoint last"));
 
-    record.on_continued(0);
-    for progress_ms in 4..9 {
-        save(&mut record, progress_ms, false);
+        for event in record.choose_checkpoints(Some(choice), false).unwrap() {
+            record.apply(TimeMs(0), event);
+        }
+        let resumed = record.confirmed_checkpoint(0);
+        assert_eq!(resumed.map(|it| it.progress_ms), expected);
+        assert_eq!(record.unconfirmed_parts().count(), 0);
     }
-    record.drop_checkpoints(0);
-
-    let kept = [
-        record.checkpoint(0),
-        record.previous_checkpoint(0),
-        record.confirmed_checkpoint(0),
-    ];
-    let progress = kept.map(|kept| kept.map(|it| it.progress_ms));
-    assert_eq!(progress, [None, Some(2), Some(1)]);
-    assert!(record.warnings().concat().contains("`=confirmed`"));
 }

@@ -59,16 +59,6 @@ impl Process {
         })
     }
 
-    /// Counts its threads that use a core, or wait for one or for the disk.
-    pub(super) fn busy_threads(&self) -> u32 {
-        let is_busy = |stat: &String| {
-            let fields = stat.rsplit_once(") ");
-            fields.is_some_and(|(_, fields)| fields.starts_with(['R', 'D']))
-        };
-        let stats = thread_dirs(self.pid).filter_map(|thread| read(thread.join("stat")));
-        stats.filter(is_busy).count() as u32
-    }
-
     /// Returns the path of one of its entries in `/proc`. If the main thread has exited, its
     /// entries are empty, so this uses those of another thread.
     pub(super) fn entry(&self, name: &str) -> PathBuf {

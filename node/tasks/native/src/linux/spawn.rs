@@ -359,32 +359,36 @@ fn filter(launch: &Launch) -> io::Result<Option<Filter>> {
     })
 }
 
-/// Returns the part's working directory and its temporary directory, by all names that the job can
-/// use.
+/// Returns the part's own directories, by all names that the job can use.
 fn inner_dirs(launch: &Launch, workspace: &Workspace) -> Vec<PathBuf> {
     let mut dirs = vec![workspace.seen_as.clone()];
+    dirs.extend(home_and_scratch(launch, workspace));
     if launch.confinement == Confinement::Bubblewrap {
         dirs.push(bubblewrap::WORK_DIR.into());
         dirs.extend(bubblewrap::TEMP_DIRS.map(PathBuf::from));
-    } else {
-        dirs.push(workspace.dir.temp());
     }
     dirs
 }
 
+/// Returns the job's `$HOME` and `$TMPDIR`.
+fn home_and_scratch(launch: &Launch, workspace: &Workspace) -> [PathBuf; 2] {
+    match launch.confinement {
+        Confinement::Bubblewrap => [bubblewrap::HOME_DIR, bubblewrap::SCRATCH_DIR].map(Into::into),
+        Confinement::Landlock | Confinement::Unconfined => {
+            [workspace.dir.home(), workspace.dir.scratch()]
+        }
+    }
+}
+
 fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
-    let temp_dir = match launch.confinement {
-        Confinement::Bubblewrap => bubblewrap::TEMP_DIR.into(),
-        Confinement::Landlock | Confinement::Unconfined => workspace.dir.temp(),
-    };
+    let [home, temp_dir] = home_and_scratch(launch, workspace);
     let work_dir = launch
         .work_dir
         .clone()
         .unwrap_or_else(|| HostPath(workspace.seen_as.clone()));
 
-    let mut env: BTreeMap<&str, OsString> = ["HOME", "TMPDIR"]
-        .map(|name| (name, temp_dir.clone().into()))
-        .into();
+    let mut env: BTreeMap<&str, OsString> =
+        [("HOME", home.into()), ("TMPDIR", temp_dir.clone().into())].into();
     // Unlike `PWD`, `MESH30K_WORK_DIR` stays the same when the job changes its directory.
     env.extend(["PWD", "MESH30K_WORK_DIR"].map(|name| (name, work_dir.as_os_str().to_owned())));
     if launch.confinement == Confinement::Landlock {

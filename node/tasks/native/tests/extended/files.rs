@@ -128,18 +128,50 @@ fn omitted(index: &OutputIndex) -> Vec<String> {
 
 test_as_each_user!(everything_but_the_files_in_out_is_only_named);
 async fn everything_but_the_files_in_out_is_only_named(user: Option<u32>) {
-    let script = "echo >stray; mkdir ~/.cache; echo >~/.cache/a; echo >~/notes
+    let script = "echo >stray; mkdir ~/.cache; echo >~/.cache/a; echo | tee ~/notes ~/.settings
                   cd out; echo good >good; ln -s /etc/passwd file; ln -s /etc dir; mkfifo 'b\nd'";
     for host in Host::each_mode_as(user) {
-        let outcome = host.succeed(host.shell(script)).await;
+        let outcome = host.run(host.shell(script)).await;
         assert_eq!(outcome.files, ["good\n"]);
         let expected = [
             "OutsideOutDir: stray",
-            "Temporary: notes",
+            "OutsideWorkDir: .job-home/notes",
             "Link: out/dir, out/file",
             r"Special: out/b\u000ad",
         ];
         assert_eq!(omitted(&outcome.index), expected);
+        assert!(matches!(outcome.index.exit, Exit::InvalidOutput(_)));
+    }
+}
+
+test_as_each_user!(home_returns_without_its_caches_or_the_part_fails);
+async fn home_returns_without_its_caches_or_the_part_fails(user: Option<u32>) {
+    let script = "cd; mkdir .cache .tool empty runs tagged; mkfifo pipe
+        echo 1 | tee .cache/a .tool/db runs/fit tagged/a tagged/CACHEDIR.TAG $TMPDIR/a; chmod 0 runs
+        if [ -e /job ]; then echo 1 >/tmp/model; fi; echo $(ls -d /job 2>/dev/null) >&2";
+    for host in Host::each_mode_as(user) {
+        let run = |script: &str| {
+            let mut run = host.shell(script);
+            run.job.outputs = Outputs::Changes;
+            run
+        };
+        let outcome = host.succeed(run(script)).await;
+        let mut expected = vec![".job-home/.tool/db", ".job-home/runs/fit"];
+        expected.extend(outcome.stderr.contains("/job").then_some(".job-tmp/model"));
+        assert_eq!(Vec::from_iter(outcome.index.paths()), expected);
+        assert!(outcome.index.omitted.is_empty() && outcome.files.iter().all(|it| it == "1\n"));
+
+        let next = host.succeed(run("ls -A ~")).await;
+        assert!(next.stdout.is_empty() && next.index.paths().next().is_none());
+
+        for lost in [
+            r"touch ~/'a\b'",
+            "truncate -s 100G holes",
+            "mkdir .job-home",
+        ] {
+            let exit = host.run(run(lost)).await.index.exit;
+            assert!(matches!(exit, Exit::InvalidOutput(_)), "{lost}: {exit}");
+        }
     }
 }
 

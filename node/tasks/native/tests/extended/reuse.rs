@@ -16,7 +16,7 @@ const IDENTITY: &str = "cut -d ' ' -f 1,22 /proc/$PPID/stat; readlink /proc/self
 /// Prints everything that a part can find out about its sandbox.
 const SURVEY: &str = r#"
 import ctypes, os, resource, socket
-for top in ['.', os.environ['TMPDIR']] + (['/dev/shm', '/dev/pts'] if os.getppid() == 1 else []):
+for top in ['.', os.environ['HOME'], os.environ['TMPDIR']] + (['/tmp', '/dev/shm', '/dev/pts'] if os.getppid() == 1 else []):
     for parent, dirs, files in sorted(os.walk(top)):
         for path in [parent] + sorted(os.path.join(parent, name) for name in dirs + files):
             if '/.tmp' in path: continue
@@ -35,7 +35,7 @@ if os.getppid() == 1:
 /// Each of these leaves something. Some fail in one of the confinements.
 const TRACES: &[&str] = &[
     "(setsid sleep 100 &); sleep 100 &",
-    "echo x | tee new out/new data/new $TMPDIR/new; mkdir -p a/b; chmod 0 a/b a; ln -s /etc \
+    "echo x | tee new out/new data/new ~/new $TMPDIR/new; mkdir -p a/b; chmod 0 a/b a; ln -s /etc \
      data/link",
     "python3 -Sc 'import ctypes; ctypes.CDLL(None).sem_open(b\"/left\", 64, 384, 1)'",
     "cp -p data/a time; echo b | dd of=data/a conv=notrunc; touch -r time data/a",
@@ -55,7 +55,8 @@ const LASTING_TRACES: &[&str] = &[
     "chmod 700 .",
     "chmod 777 $TMPDIR",
     "python3 -Sc 'import os; os.setxattr(\".\", \"user.left\", b\"x\")'",
-    "mv $TMPDIR/.tmp* $TMPDIR/moved",
+    "chmod 777 ~",
+    "[ $PPID = 1 ] && touch /tmp/new && mv /tmp/.tmp* /tmp/moved",
     "python3 -Sc 'from socket import *; s = create_server((\"\", 7000)); c = \
      create_connection((\"127.0.0.1\", 7000)); s.accept()[0].close()'",
     "python3 -Sc 'from socket import *; s = socket(AF_UNIX); s.bind(\"\\0left\"); a, b = \

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use mesh30k_native::{Checkpointing, Confinement, InputTree, NativeRun, SnapshotEntry};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::checkpoint::{Checkpoint, CheckpointPolicy};
+use mesh30k_types::native::Outputs;
 use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
@@ -95,6 +96,31 @@ async fn interactive_job_names_what_cannot_be_copied_and_saves_the_rest() {
         assert_eq!(saved.files.unwrap()["files/work.ipynb"], b"precious\n");
         assert!(saved.stderr.contains(name), "{name}: {}", saved.stderr);
     }
+}
+
+#[tokio::test]
+async fn home_is_saved_and_restored() {
+    let host = host();
+    let blob = BlobRef::of(b"old\n");
+    let entries = [
+        ("files/.job-home".to_owned(), TreeEntry::Directory),
+        ("files/.job-home/log".to_owned(), TreeEntry::File(blob)),
+    ];
+    let tree = InputTree {
+        listing: Tree::new(entries.into()).unwrap(),
+        files: [(blob.hash, host.write("opt/node/old", b"old\n"))].into(),
+    };
+    let resume = Checkpoint {
+        tree: BlobRef::of(&tree.listing.to_bytes()),
+        progress_ms: 1,
+        is_confirmed: true,
+    };
+
+    let mut run = job(&host, "echo new >>~/log", None, true);
+    run.job.outputs = Outputs::Changes;
+    run.trees = Arc::new(move |_| Ok(tree.clone()));
+    let files = save(&host, run, Some(resume)).await.files.unwrap();
+    assert_eq!(files["files/.job-home/log"], b"old\nnew\n");
 }
 
 #[tokio::test]

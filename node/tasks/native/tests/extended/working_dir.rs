@@ -57,7 +57,7 @@ async fn job_is_told_if_it_gets_another_path() {
             let path = host.path(name).display().to_string();
             path.trim_end_matches('/').to_owned()
         });
-        let system = ["/usr/fit", "/etc", "/tmp", "/tmp/sets/fit", "/proc/1"];
+        let system = ["/usr/fit", "/etc", "/tmp", "/mesh30k-home/fit", "/proc/1"];
 
         for dir in host_paths.iter().map(String::as_str).chain(system) {
             let run = NativeRun {

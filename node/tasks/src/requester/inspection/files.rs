@@ -13,6 +13,7 @@ use mesh30k_types::blob::{BlobRef, check_path};
 use mesh30k_types::checkpoint::{Checkpoint, FILES_PREFIX};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::live_files::{FileAnswer, FileChunk, FileListBuilder, FileQuery};
+use mesh30k_types::output::is_setting;
 
 use crate::requester::error::TaskError;
 use crate::requester::task::Task;
@@ -140,7 +141,9 @@ fn query_checkpoint(
         FileQuery::List { below } => {
             let mut list = FileListBuilder::default();
             for (path, blob) in files.filter(|(path, _)| Path::new(path).starts_with(below)) {
-                list.add(path, blob.size);
+                if !(below.is_empty() && is_setting(path)) {
+                    list.add(path, blob.size);
+                }
             }
             Ok(FileAnswer::List(list.build()))
         }

@@ -10,7 +10,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use mesh30k_platform::files::confined::ConfinedDir;
 use mesh30k_types::blob::{PATH_BYTES_MAX, TimedEntry, TreeEntry, check_path, new_parents};
 use mesh30k_types::checkpoint::{
     DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK,
@@ -19,13 +18,13 @@ use mesh30k_types::output::Omission;
 use rustix::process::{Pid, Signal};
 use rustix::time::ClockId;
 
-use super::observe::{self, nanoseconds};
-use super::quiescence::{Stamp, Writer};
+use super::observe::{self, Stamp, Writer, nanoseconds};
 use super::selection::{
     Candidate, ENTRY_BYTES, Kind, LISTING_BYTES_MAX, Obstacle, Omissions, Selection,
 };
 use crate::linux::files::archive::{HOLE_BYTES_MAX, hole_bytes};
 use crate::linux::files::changes::{Change, Search};
+use crate::linux::files::job_files::JobFiles;
 use crate::linux::files::log::Log;
 use crate::linux::files::workspace::Workspace;
 use crate::linux::limits::disk;
@@ -78,7 +77,7 @@ pub(super) struct Copier<'a> {
 
 /// A snapshot in progress.
 struct Draft<'a> {
-    work: ConfinedDir,
+    work: JobFiles,
     job: Option<LiveJob>,
     writers: BTreeMap<String, Writer>,
     /// A file that has last changed before this time cannot change and keep its stamp.

@@ -18,7 +18,7 @@ use mesh30k_types::checkpoint::MARKER;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 
-use super::quiescence::Stamp;
+use super::observe::Stamp;
 use crate::linux::sys;
 
 /// The default length of inotify's queue. A job could otherwise keep the reader busy for ever.

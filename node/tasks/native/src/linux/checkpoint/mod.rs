@@ -3,14 +3,15 @@
 //! A snapshot is *confirmed* if an exact rule says that the program's save is complete:
 //! - The program has made a [`declaration`].
 //! - It has saved after SIGTERM, and exited with code 0.
+//! - It has closed the [`only_file`] of its checkpoint.
 //!
-//! For other programs, [`quiescence`] guesses a moment between two saves, and the snapshot is
-//! *unconfirmed*. In an interactive job, any change of a file is worth a snapshot.
+//! The snapshots of other programs are *unconfirmed*. They keep the files, but a run continues from
+//! one only if the user chooses so. In an interactive job, any change of a file is worth a snapshot.
 
 mod copier;
 mod declaration;
 mod observe;
-mod quiescence;
+mod only_file;
 mod restore;
 mod selection;
 
@@ -20,6 +21,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesh30k_ledger::types::SpanMs;
+use mesh30k_platform::files::confined::ConfinedDir;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 use rustix::process::{Pid, Signal};
@@ -27,7 +29,8 @@ use rustix::time::ClockId;
 
 use self::copier::{Copier, LiveJob};
 use self::declaration::Declarations;
-use self::quiescence::{ALWAYS_OPEN, Observation, Quiescence, Stamp};
+use self::observe::{Observation, Stamp};
+use self::only_file::OnlyFile;
 use super::channel::Channel;
 use super::files::log::Log;
 use super::files::workspace::Workspace;
@@ -35,8 +38,8 @@ use super::{processes, sys};
 use crate::protocol::{CHECKPOINT_GRACE, CheckpointPlan, Launch, STOP_GRACE};
 use crate::snapshot::{Snapshot, SnapshotNews};
 
-/// A stop waits this long for a save in progress. That is enough to recognise a log.
-pub(super) const SAVE_WAIT: Duration = ALWAYS_OPEN.saturating_add(Duration::from_secs(15));
+/// A stop waits this long for a save in progress.
+pub(super) const SAVE_WAIT: Duration = Duration::from_secs(75);
 /// Lets SIGSTOP take effect, and the file system's clock pass the job's last write.
 const PAUSE_DELAY: Duration = Duration::from_millis(20);
 /// A person's files are copied for this long while the job runs, because a shell moves a stopped
@@ -58,7 +61,10 @@ pub(super) struct Checkpointer<'a> {
     workspace: &'a Workspace,
     copier: Copier<'a>,
     declarations: Declarations,
-    quiescence: Quiescence,
+    only_file: OnlyFile,
+    seen: Observation,
+    /// Whether a rule confirms what the path held at that last observation.
+    is_whole: bool,
     /// What the path held at the last snapshot, or else at the start.
     saved: Save,
     /// When the next snapshot may be taken. While there is nothing new to save, it moves along with
@@ -70,7 +76,7 @@ pub(super) struct Checkpointer<'a> {
     notice: Option<String>,
 }
 
-/// The content of the checkpoint path between two saves.
+/// The content of the checkpoint path at one moment.
 #[derive(Clone)]
 pub(super) struct Save {
     stamps: BTreeMap<String, Stamp>,
@@ -96,13 +102,8 @@ impl<'a> Checkpointer<'a> {
         };
 
         let path = plan.policy.path.as_deref();
-        let is_confirmed = plan.resume.is_none_or(|resume| resume.is_confirmed);
         let [_, stderr] = logs;
-        if !is_confirmed {
-            stderr.append(
-                b"mesh30k: continuing from an unconfirmed checkpoint; see `mesh30k task show`\n",
-            )?;
-        } else if plan.resume.is_some() && path.is_none() {
+        if plan.resume.is_some() && path.is_none() {
             stderr.append(
                 b"mesh30k: the job starts again with the last copy of its files; whatever a \
                   program was saving at that moment may be incomplete\n",
@@ -112,7 +113,7 @@ impl<'a> Checkpointer<'a> {
         let mut declarations = Declarations::default();
         let mut stamps = BTreeMap::new();
         if let Some(path) = path {
-            let work = workspace.open()?;
+            let work = work_dir(workspace)?;
             declarations.update(&work, path);
             stamps = observe::stamps(&work, path)?;
             // A restored marker shows that the program uses that rule.
@@ -127,13 +128,15 @@ impl<'a> Checkpointer<'a> {
             workspace,
             copier,
             declarations,
-            quiescence: Quiescence::new(Observation {
+            only_file: OnlyFile::default(),
+            seen: Observation {
                 stamps: stamps.clone(),
                 writers: BTreeMap::new(),
-            }),
+            },
+            is_whole: true,
             saved: Save {
                 stamps,
-                is_confirmed,
+                is_confirmed: true,
             },
             due_at: interval,
             has_unsent_news: warning.is_some(),
@@ -153,16 +156,16 @@ impl<'a> Checkpointer<'a> {
         }
     }
 
-    /// Looks at the job's files. Returns its last save, unless it may be in the middle of one.
+    /// Looks at the job's files. Returns what a snapshot would have, unless it is better to wait for
+    /// the end of a save.
     pub(super) fn observe(&mut self, init: Pid, now: Duration) -> Option<Save> {
         let Some(path) = self.path else {
             return Some(self.saved.clone());
         };
 
         let stamps = self.stamps(path)?;
-        let before = self.quiescence.latest();
         // Reading `/proc` is slow, and a new writer matters only once it has written.
-        let is_idle = stamps == before.stamps && before.writers.is_empty();
+        let is_idle = stamps == self.seen.stamps && self.seen.writers.is_empty();
         let mut writers = if is_idle {
             BTreeMap::new()
         } else {
@@ -170,25 +173,25 @@ impl<'a> Checkpointer<'a> {
         };
         writers.retain(|name, _| Path::new(name).starts_with(path));
 
-        let is_declared = self.declarations.covers(path, &stamps) && writers.is_empty();
-        self.quiescence
-            .observe(Observation { stamps, writers }, now, observe::load(init));
+        let seen = Observation { stamps, writers };
+        self.only_file.update(&self.seen, &seen);
+        self.is_whole = self.declarations.covers(path, &seen.stamps) && seen.writers.is_empty()
+            || !self.declarations.is_used && self.only_file.covers(&seen);
+        self.seen = seen;
         let is_late = self.check_schedule(path, now);
 
-        let stamps = &self.quiescence.latest().stamps;
-        let is_confirmed = if !is_declared && !self.quiescence.is_quiescent() {
-            return None;
-        } else if *stamps == self.saved.stamps {
-            self.saved.is_confirmed
-        } else if !is_declared && self.declarations.is_used && !is_late {
-            // The program will say when it is done, unless it has used the rule by accident.
-            return None;
-        } else {
-            is_declared
-        };
-        Some(Save {
-            stamps: stamps.clone(),
-            is_confirmed,
+        if self.seen.stamps == self.saved.stamps {
+            return Some(self.saved.clone());
+        }
+
+        // A program that follows a rule will complete its save, unless it has done so by accident.
+        let is_replacing_only_file = !self.only_file.has_held_several
+            && (self.seen.files().count() > 1 || !self.seen.writers.is_empty());
+        let is_saving =
+            self.declarations.is_used || is_replacing_only_file || self.seen.open_file().is_some();
+        (self.is_whole || !is_saving || is_late).then(|| Save {
+            stamps: self.seen.stamps.clone(),
+            is_confirmed: self.is_whole,
         })
     }
 
@@ -206,7 +209,7 @@ impl<'a> Checkpointer<'a> {
 
         let is_late = now > self.due_at.saturating_add(LATE);
         if is_late {
-            let busy = self.quiescence.open_file().unwrap_or(path);
+            let busy = self.seen.open_file().unwrap_or(path);
             let late = SpanMs(LATE.as_millis() as u64);
             self.warn(format!(
                 "a checkpoint was over {late} late, because the program did not complete its save \
@@ -216,15 +219,17 @@ impl<'a> Checkpointer<'a> {
         is_late
     }
 
-    /// Returns whether the interval has passed, and there may be something new.
+    /// Returns whether the interval has passed, and there may be something new. A whole save
+    /// replaces an unconfirmed one at once.
     pub(super) fn is_due(&self, now: Duration) -> bool {
-        now >= self.due_at && (self.is_interactive || self.has_new_save())
+        (now >= self.due_at || self.is_whole && !self.saved.is_confirmed && self.has_new_save())
+            && (self.is_interactive || self.has_new_save())
     }
 
     /// Returns whether the path has changed since the last snapshot, so that the next one needs a
     /// [pause](Self::pause).
     pub(super) fn has_new_save(&self) -> bool {
-        let stamps = &self.quiescence.latest().stamps;
+        let stamps = &self.seen.stamps;
         !stamps.is_empty() && *stamps != self.saved.stamps
     }
 
@@ -270,7 +275,8 @@ impl<'a> Checkpointer<'a> {
         }
     }
 
-    /// Returns what a program that has ended has left in `path`, if a run may continue from it.
+    /// Returns what a program that has ended has left in `path`, unless the last snapshot is
+    /// better.
     fn last_save(&mut self, path: &str, obeyed: Option<&Exit>) -> Option<Save> {
         let stamps = self.stamps(path)?;
         if stamps.is_empty() {
@@ -279,35 +285,39 @@ impl<'a> Checkpointer<'a> {
         if stamps == self.saved.stamps {
             return Some(self.saved.clone());
         }
+        if stamps.is_empty() {
+            return None;
+        }
 
-        // The last observation was at SIGTERM. A program that has written nothing since then may
-        // have left in the middle of a save, and so may one that had a file open.
-        let has_written = stamps != self.quiescence.latest().stamps;
-        let was_writing = self.quiescence.open_file().is_some();
-        let has_empty_file = stamps
-            .iter()
-            .any(|(name, stamp)| stamp.bytes == 0 && self.saved.stamps.get(name) != Some(stamp));
-        let is_declared = self.declarations.covers(path, &stamps);
-
-        let is_confirmed = match obeyed.filter(|_| has_written).map(Exit::code) {
-            _ if stamps.is_empty() => return None,
-            _ if is_declared => true,
-            Some(0) if !was_writing => true,
-            // Many handlers exit with a code of their own, but so does a program whose save has
-            // failed.
-            Some(0 | TERMINATED) if !self.declarations.is_used => false,
-            Some(1..128) if !self.declarations.is_used && !has_empty_file => false,
-            _ if self.is_interactive => false,
-            _ => {
-                self.warn(format!(
-                    "a run ended abruptly, so what it wrote to {path} after its checkpoint is not \
-                     restored"
-                ));
-                return None;
-            }
-        };
-        Some(Save {
+        // The last observation was at SIGTERM. A program that has written only to the files that
+        // were open then, such as its logs, may have left in the middle of a save.
+        let left = Observation {
             stamps,
+            writers: BTreeMap::new(),
+        };
+        let has_saved = left.files().any(|(name, stamp)| {
+            self.seen.stamps.get(name) != Some(stamp) && !self.seen.writers.contains_key(name)
+        });
+        let is_declared = self.declarations.covers(path, &left.stamps);
+        let is_confirmed = match obeyed.filter(|_| has_saved).map(Exit::code) {
+            _ if is_declared || self.is_whole && left.stamps == self.seen.stamps => true,
+            Some(0) => true,
+            Some(TERMINATED) => !self.declarations.is_used && self.only_file.covers(&left),
+            // A program whose save has failed exits with such a code, which closes its file too.
+            _ => false,
+        };
+
+        let has_whole_save = self.saved.is_confirmed && !self.saved.stamps.is_empty();
+        let follows_rule = self.declarations.is_used || !self.only_file.has_held_several;
+        if !is_confirmed && has_whole_save && follows_rule && !self.is_interactive {
+            self.warn(format!(
+                "a run ended in the middle of a save, so what it wrote to {path} after its \
+                 checkpoint is not restored"
+            ));
+            return None;
+        }
+        Some(Save {
+            stamps: left.stamps,
             is_confirmed,
         })
     }
@@ -324,7 +334,7 @@ impl<'a> Checkpointer<'a> {
 
     fn snapshot(&mut self, job: Option<LiveJob>, save: Save, logs: &[Log; 2], now: Duration) {
         let check = || match self.path {
-            Some(path) if observe::stamps(&self.workspace.open()?, path)? != save.stamps => {
+            Some(path) if observe::stamps(&work_dir(self.workspace)?, path)? != save.stamps => {
                 Err(io::Error::other(format!("{path} changed during the copy")))
             }
             _ => Ok(()),
@@ -353,7 +363,7 @@ impl<'a> Checkpointer<'a> {
     }
 
     fn stamps(&mut self, path: &str) -> Option<BTreeMap<String, Stamp>> {
-        let stamps = self.workspace.open().and_then(|work| {
+        let stamps = work_dir(self.workspace).and_then(|work| {
             self.declarations.update(&work, path);
             observe::stamps(&work, path)
         });
@@ -376,4 +386,8 @@ impl<'a> Checkpointer<'a> {
         self.has_unsent_news = true;
         self.news.warning = Some(warning);
     }
+}
+
+fn work_dir(workspace: &Workspace) -> io::Result<ConfinedDir> {
+    Ok(workspace.open()?.directory("".as_ref())?)
 }

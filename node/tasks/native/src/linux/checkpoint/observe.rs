@@ -5,18 +5,52 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Entry};
 use rustix::process::Pid;
 
-use super::quiescence::{Load, Stamp, Writer};
 use crate::linux::confinement::bubblewrap;
 use crate::linux::processes;
-use crate::linux::processes::Process;
 
 /// Maximum size of the names in a checkpoint path. The helper keeps a few copies of them.
 const NAMES_BYTES_MAX: usize = 4 << 20;
+
+/// Identifies one version of a file or a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Stamp {
+    pub(super) inode: u64,
+    pub(super) changed_ns: i64,
+    pub(super) bytes: u64,
+    pub(super) is_file: bool,
+}
+
+/// How a file is open. If it is open twice, the greater value counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Writer {
+    Appending,
+    Overwriting,
+}
+
+/// What the checkpoint path holds at one moment. The keys are paths in the working directory.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observation {
+    pub(super) stamps: BTreeMap<String, Stamp>,
+    pub(super) writers: BTreeMap<String, Writer>,
+}
+
+impl Observation {
+    pub(super) fn files(&self) -> impl Iterator<Item = (&String, &Stamp)> {
+        self.stamps.iter().filter(|(_, stamp)| stamp.is_file)
+    }
+
+    /// Returns a file that is open for overwriting. One that is open for appending may be a log,
+    /// which is never closed.
+    pub(super) fn open_file(&self) -> Option<&str> {
+        let mut writers = self.writers.iter();
+        let (path, _) = writers.find(|(_, writer)| **writer == Writer::Overwriting)?;
+        Some(path)
+    }
+}
 
 impl From<&Metadata> for Stamp {
     fn from(metadata: &Metadata) -> Self {
@@ -25,6 +59,7 @@ impl From<&Metadata> for Stamp {
             inode: metadata.ino(),
             changed_ns,
             bytes: metadata.len(),
+            is_file: metadata.is_file(),
         }
     }
 }
@@ -119,17 +154,6 @@ pub(super) fn writers(init: Pid, work: &Path) -> BTreeMap<String, Writer> {
         }
     }
     writers
-}
-
-/// Returns what the processes below `init` ask of the machine.
-pub(super) fn load(init: Pid) -> Load {
-    let reaped_us = Process::read(init.as_raw_pid()).map_or(0, |init| init.waited_cpu_us);
-    let processes = processes::list(init);
-    let living_us: u64 = processes.iter().map(|process| process.cpu_us).sum();
-    Load {
-        cpu: Duration::from_micros(reaped_us + living_us),
-        busy_threads: processes.iter().map(Process::busy_threads).sum(),
-    }
 }
 
 fn writer(fdinfo: &Path) -> Option<Writer> {

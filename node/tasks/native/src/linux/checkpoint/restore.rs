@@ -12,15 +12,16 @@ use mesh30k_types::checkpoint::{
     DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK,
 };
 use mesh30k_types::failure::Failure;
-use mesh30k_types::output::PathSample;
+use mesh30k_types::output::{PathSample, is_outside_work_dir};
 
 use super::copier::Copier;
 use crate::linux::channel::Channel;
 use crate::linux::files::inputs::Sources;
+use crate::linux::files::job_files::sandbox_path;
 use crate::linux::files::log::Log;
 use crate::linux::files::workspace::{Workspace, timespec};
 use crate::linux::limits::disk;
-use crate::part_dir::{WORK, remove_tree};
+use crate::part_dir::remove_tree;
 use crate::protocol::Launch;
 
 /// Restores the checkpoint `tree`. No process of the job may be alive. Returns a warning about what
@@ -46,8 +47,11 @@ pub(super) fn restore(
     let confined = |path: &str| {
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
         work.directory(parent.as_ref())
-            .map(|_| workspace.dir.work().join(path))
+            .map(|_| workspace.dir.0.join(sandbox_path(path.as_ref())))
     };
+    // Outside the working directory, what exists already is the sandbox's own: a link, or a mount
+    // point.
+    let is_jobs = |path: &&str| !(is_outside_work_dir(path) && workspace.has_input(path));
 
     for (name, entry) in listing.entries() {
         disk::check_room(
@@ -56,9 +60,13 @@ pub(super) fn restore(
             entry.content().map_or(0, |content| content.size),
         )?;
 
-        if let Some(Ok(target)) = name.strip_prefix(DELETED_PREFIX).map(confined) {
+        if let Some(Ok(target)) = name
+            .strip_prefix(DELETED_PREFIX)
+            .filter(is_jobs)
+            .map(confined)
+        {
             remove_tree(&target)?;
-        } else if let Some(path) = name.strip_prefix(FILES_PREFIX) {
+        } else if let Some(path) = name.strip_prefix(FILES_PREFIX).filter(is_jobs) {
             let target = confined(path)
                 .map_err(|error| Failure::invalid(format!("invalid checkpoint: {error}")))?;
             if entry == TreeEntry::Directory && work.directory(path.as_ref()).is_ok() {
@@ -102,7 +110,7 @@ pub(super) fn restore(
     for (name, (_, modified_ns)) in listing.timed_entries() {
         if let Some((path, modified_ns)) = name.strip_prefix(FILES_PREFIX).zip(modified_ns) {
             workspace.set_modified(
-                Path::new(WORK).join(path).as_os_str(),
+                sandbox_path(path.as_ref()).as_os_str(),
                 timespec(modified_ns),
             )?;
         }

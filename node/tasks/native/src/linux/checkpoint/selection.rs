@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError};
+use mesh30k_platform::files::confined::ConfinedError;
 use mesh30k_types::blob::{PATH_BYTES_MAX, TREE_BYTES_MAX, new_parents};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;
+
+use crate::linux::files::job_files::JobFiles;
 
 /// What a tree stores for an entry besides its path, at most.
 pub(super) const ENTRY_BYTES: usize = 64;
@@ -124,7 +126,7 @@ impl Candidate {
 
 /// The first candidates, as many as a listing can hold. That also bounds its memory.
 pub(super) struct Selection<'a> {
-    work: &'a ConfinedDir,
+    work: &'a JobFiles,
     candidates: BinaryHeap<Candidate>,
     listing_bytes: usize,
     /// The directories that lead to the last candidate, each with the divisor of an entry's share.
@@ -132,7 +134,7 @@ pub(super) struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    pub(super) const fn new(work: &'a ConfinedDir) -> Self {
+    pub(super) const fn new(work: &'a JobFiles) -> Self {
         Self {
             work,
             candidates: BinaryHeap::new(),

@@ -33,6 +33,9 @@ use crate::view::{self, STANDARD_PATH, SYSTEM_DIRS};
 
 /// Every job finds its working directory here, even if it starts at another path.
 pub(crate) const WORK_DIR: &str = "/job";
+pub(crate) const HOME_DIR: &str = "/mesh30k-home";
+/// The job's `$TMPDIR`. It is not `/tmp`, because people write results there too.
+pub(crate) const SCRATCH_DIR: &str = "/mesh30k-scratch";
 pub(crate) const TEMP_DIR: &str = "/tmp";
 /// Both paths are mounts of the same directory. Neither is a link, so a working directory below
 /// them keeps its path.
@@ -101,7 +104,7 @@ impl Options {
         };
         self.prepend(
             "/etc/passwd",
-            &format!("mesh30k:*:{ids}::{TEMP_DIR}:{shell}\n"),
+            &format!("mesh30k:*:{ids}::{HOME_DIR}:{shell}\n"),
         )
     }
 
@@ -126,6 +129,8 @@ impl Options {
         };
 
         let dir = PartDir(source(&launch.dir));
+        self.add("--bind", &[&dir.home(), &HOME_DIR]);
+        self.add("--bind", &[&dir.scratch(), &SCRATCH_DIR]);
         for temp_dir in TEMP_DIRS {
             self.add("--bind", &[&dir.temp(), &temp_dir]);
         }

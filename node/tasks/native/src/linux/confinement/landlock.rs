@@ -60,8 +60,9 @@ pub(crate) fn ruleset(
         &dir.0.join(STDIN),
         AccessFs::from_read(VERSION),
     )?;
-    allow(&mut ruleset, &dir.work(), write)?;
-    allow(&mut ruleset, &dir.temp(), write)?;
+    for own in [dir.work(), dir.home(), dir.scratch()] {
+        allow(&mut ruleset, &own, write)?;
+    }
     for link in launch.data_sets() {
         allow(&mut ruleset, &link.target, AccessFs::ReadDir.into())?;
         allow_public_files(&mut ruleset, &link.target)?;

@@ -10,7 +10,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::bubblewrap::{TEMP_DIRS, WORK_DIR};
+use super::bubblewrap::{HOME_DIR, SCRATCH_DIR, TEMP_DIRS, WORK_DIR};
 use super::exposure::Exposure;
 use super::image;
 use crate::enforcement::Confinement;
@@ -18,11 +18,13 @@ use crate::protocol::{DATA_DIR, ImageUse, Launch};
 use crate::view::SYSTEM_DIRS;
 
 /// What the sandbox itself puts into its root directory, besides [`TEMP_DIRS`].
-const OWN_DIRS: [&str; 7] = [
+const OWN_DIRS: [&str; 9] = [
     "/dev",
     "/proc",
     "/sys",
     DATA_DIR,
+    HOME_DIR,
+    SCRATCH_DIR,
     WORK_DIR,
     image::SOURCE_DIR,
     image::NEW_ROOT_DIR,
@@ -48,13 +50,8 @@ pub(crate) fn check(wanted: &Path, launch: &Launch, exposure: &Exposure) -> Resu
         return Ok(());
     }
 
-    let in_home = launch.links.iter().filter_map(|link| {
-        let path = link.wanted.destination.strip_prefix("~/")?;
-        // The workspace also creates the link's parent directories, so reserve the topmost one.
-        Some(Path::new(TEMP_DIRS[0]).join(path.split('/').next()?))
-    });
     let targets = launch.links.iter().map(|link| link.target.to_path_buf());
-    let taken = exposure.0.keys().cloned().chain(targets).chain(in_home);
+    let taken = exposure.0.keys().cloned().chain(targets);
     check_overlap(wanted, taken)?;
 
     match &launch.image {

@@ -6,19 +6,18 @@ use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use mesh30k_platform::files::confined::ConfinedDir;
 use mesh30k_types::blob::{PATH_BYTES_MAX, new_parents};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{OUT_DIR, Outputs};
-use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, Omission, OutputIndex};
+use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, Omission, OutputIndex, is_outside_work_dir};
 use rustix::fs::SeekFrom;
 
-use super::changes::{self, Change, Search};
+use super::changes::{Change, Search};
+use super::job_files::JobFiles;
 use super::log::Log;
 use super::workspace::Workspace;
 use crate::linux::channel::Channel;
 use crate::linux::limits::disk;
-use crate::part_dir::grant_access;
 use crate::protocol::{ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, Launch};
 
 /// The part of the index that is reserved for the exit and the names of omitted files.
@@ -30,7 +29,7 @@ const ENTRY_BYTES: usize = 16;
 const SHOWN_NAME_CHARS_MAX: usize = 150;
 
 /// Writes the archive, and returns it with the exit that it records. If a successful program's
-/// result file is left out, the exit says why.
+/// file is left out, the exit says why.
 pub(crate) fn write(
     launch: &Launch,
     workspace: &Workspace,
@@ -51,35 +50,20 @@ pub(crate) fn write(
         hole_bytes_left: HOLE_BYTES_MAX,
         index_bytes_left: INDEX_BYTES_MAX - RESERVED_INDEX_BYTES,
     };
-    for path in changes::temporary_files(workspace) {
-        selection.omit(&path, Omission::Temporary);
-    }
 
-    let touched = workspace.touched_inputs();
-    let work = if touched.is_empty() {
-        None
-    } else {
-        if workspace.dir.work().metadata()?.mode() & libc::S_IRWXU != libc::S_IRWXU {
-            grant_access(&workspace.dir.work())?;
-        }
-        let work = workspace.open()?;
-
-        let search = Search {
-            workspace,
-            outputs: launch.outputs,
-            touched,
-            is_running: false,
-            below: "".as_ref(),
-        };
-        search.run(&work, &mut |path, change| selection.add(path, change))?;
-
-        let is_below_out = launch.outputs == Outputs::OutDir && !selection.index.files.is_empty();
-        Some(if is_below_out {
-            work.directory(OUT_DIR.as_ref()).map_err(io::Error::from)?
-        } else {
-            work
-        })
+    let work = workspace.open()?;
+    let search = Search {
+        workspace,
+        outputs: launch.outputs,
+        touched: workspace.touched_inputs(),
+        is_running: false,
+        below: "".as_ref(),
     };
+    search.run(&work, &mut |path, change| selection.add(path, change))?;
+    let top = Path::new(match launch.outputs {
+        Outputs::OutDir => OUT_DIR,
+        Outputs::Changes | Outputs::Project => "",
+    });
 
     let index = selection.index;
     let head = index.to_bytes();
@@ -87,14 +71,14 @@ pub(crate) fn write(
         head.len() as u64 + stdout_bytes + stderr_bytes + index.files.values().sum::<u64>();
     let archive = if total_bytes <= ARCHIVE_IN_MEMORY_BYTES_MAX {
         let mut bytes = head;
-        write_contents(&index, logs, work.as_ref(), &mut bytes)?;
+        write_contents(&index, logs, &work, top, &mut bytes)?;
         Archive::InMemory(bytes)
     } else {
         channel.create_output()?;
         disk::check_last_room(launch, &launch.output, total_bytes)?;
         let mut file = File::options().write(true).open(&*launch.output)?;
         file.write_all(&head)?;
-        write_contents(&index, logs, work.as_ref(), &mut file)?;
+        write_contents(&index, logs, &work, top, &mut file)?;
         Archive::InFile
     };
     Ok((index.exit, archive))
@@ -103,15 +87,15 @@ pub(crate) fn write(
 fn write_contents(
     index: &OutputIndex,
     logs: &[Log; 2],
-    work: Option<&ConfinedDir>,
+    work: &JobFiles,
+    top: &Path,
     archive: &mut impl Write,
 ) -> io::Result<()> {
     for log in logs {
         log.copy_to(archive)?;
     }
-    let Some(work) = work else { return Ok(()) };
     for (name, bytes) in index.files.iter().filter(|(_, bytes)| **bytes > 0) {
-        if io::copy(&mut work.file(Path::new(name))?.take(*bytes), archive)? < *bytes {
+        if io::copy(&mut work.file(&top.join(name))?.take(*bytes), archive)? < *bytes {
             return Err(ErrorKind::UnexpectedEof.into());
         }
     }
@@ -138,8 +122,7 @@ struct Selection {
 }
 
 impl Selection {
-    /// Adds the change at this path of the working directory to the archive, or lists the path as
-    /// omitted.
+    /// Adds the change at this path to the archive, or lists the path as omitted.
     fn add(&mut self, path: &str, change: Change) -> io::Result<()> {
         let below_out = path
             .strip_prefix(OUT_DIR)
@@ -157,6 +140,9 @@ impl Selection {
             (Change::Unreadable(error), _) => return Err(error),
             (Change::Omitted(Omission::Deleted), _) => Err(Omission::Deleted),
             (Change::EmptyDirectory, _) if !returns_all => Ok(()),
+            // A FIFO or a socket has no content.
+            (Change::Omitted(Omission::Special), _) if returns_all || below_out.is_none() => Ok(()),
+            (_, None) if is_outside_work_dir(path) => Err(Omission::OutsideWorkDir),
             (_, None) => Err(Omission::OutsideOutDir),
             (Change::Omitted(omission), _) => Err(omission),
             (Change::Link(_), _) if !returns_all => Err(Omission::Link),
@@ -171,19 +157,21 @@ impl Selection {
         let Err(omission) = added else { return Ok(()) };
         self.omit(path, omission);
 
-        // A part fails if it loses content that is meant as a result. Any other file may be scratch
-        // data.
+        // A part fails if it loses a file that its caller has asked for.
         match omission {
-            _ if below_out.is_none() && self.outputs != Outputs::Project => {}
+            Omission::Deleted | Omission::OutsideOutDir | Omission::OutsideWorkDir => {}
             Omission::TooLarge => self.fail(Exit::OutputLimit),
-            Omission::InvalidName | Omission::Sparse | Omission::TooMany => {
+            Omission::InvalidName
+            | Omission::Link
+            | Omission::Sparse
+            | Omission::Special
+            | Omission::TooMany => {
                 let name: String = path.chars().take(SHOWN_NAME_CHARS_MAX).collect();
                 self.fail(Exit::InvalidOutput(format!(
                     "{} was {omission}",
                     name.escape_debug()
                 )));
             }
-            _ => {}
         }
         Ok(())
     }

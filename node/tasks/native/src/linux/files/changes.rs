@@ -2,33 +2,31 @@
 //!
 //! The [`Workspace`] knows from change times which inputs the part may have touched. Only their
 //! directories are listed, and only their contents are compared.
+//!
+//! The job's `$HOME` and `/tmp` start empty, so all files there are changes, except for caches:
+//! `~/.cache`, and every directory with a [`CACHEDIR.TAG`](https://bford.info/cachedir/).
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Entry};
+use mesh30k_platform::files::confined::{ConfinedError, Entry};
 use mesh30k_types::blob::{BlobRef, check_path};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::{FileAnswer, FileChunk, FileListBuilder, FileQuery};
 use mesh30k_types::native::{OUT_DIR, Outputs};
-use mesh30k_types::output::Omission;
+use mesh30k_types::output::{HOME_DIR, Omission, TMP_DIR, is_outside_work_dir, is_setting};
 
+use super::job_files::JobFiles;
 use super::workspace::{Input, Workspace, modified_time};
-use crate::part_dir::TEMP;
 
 /// Directories that tools fill again when they are missing.
 const CACHE_DIRS: [&str; 4] = ["__pycache__", ".mypy_cache", ".pytest_cache", ".ruff_cache"];
-/// The prefixes of what common tools leave in `$HOME` and `$TMPDIR`.
-const SCRATCH_PREFIXES: &str = ".cache .conda .config .ipython .java .keras .mamba .npm .nv .tmp \
-    .triton .wget-hsts Rtmp __pycache__ hsperfdata_ joblib_ matplotlib- node-compile-cache ompi. \
-    pymp- pytest-of- tmp torchinductor_ uv-";
-/// Maximum number of entries of `$HOME` and `$TMPDIR` that are examined.
-const TEMPORARY_ENTRIES_MAX: usize = 10_000;
+const CACHE_TAG: &str = "CACHEDIR.TAG";
 
-/// What has happened at one path of the working directory.
+/// What has happened at one path of the [`JobFiles`].
 pub(crate) enum Change {
     File(File),
     /// A symbolic link, with its target.
@@ -41,7 +39,7 @@ pub(crate) enum Change {
 
 type Report<'a> = dyn FnMut(&str, Change) -> io::Result<()> + 'a;
 
-/// One walk over the working directory.
+/// One walk over the [`JobFiles`].
 pub(crate) struct Search<'a> {
     pub(crate) workspace: &'a Workspace,
     pub(crate) outputs: Outputs,
@@ -70,9 +68,17 @@ impl<'a> Search<'a> {
 
     /// Reports each change with its path. Those below `out/` come first, so that they have priority
     /// if the archive fills up.
-    pub(crate) fn run(mut self, work: &ConfinedDir, report: &mut Report<'_>) -> io::Result<()> {
-        self.touched.remove("");
-        self.walk(work, "", report)?;
+    pub(crate) fn run(mut self, work: &JobFiles, report: &mut Report<'_>) -> io::Result<()> {
+        if !self.touched.is_empty() {
+            self.touched.remove("");
+            self.walk(work, "", report)?;
+        }
+        for top in [HOME_DIR, TMP_DIR] {
+            if overlaps(top.as_ref(), self.below) && self.workspace.is_touched(top) {
+                self.walk(work, top, report)?;
+            }
+        }
+
         for (path, input) in self.touched {
             if matches!(input, Input::File { .. } | Input::Symlink(_)) {
                 report(path, Change::Omitted(Omission::Deleted))?;
@@ -81,9 +87,12 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    fn walk(&mut self, work: &ConfinedDir, top: &str, report: &mut Report<'_>) -> io::Result<()> {
+    fn walk(&mut self, work: &JobFiles, top: &str, report: &mut Report<'_>) -> io::Result<()> {
         // Queue paths, not open directories, which could use up the file descriptors.
         let mut pending = vec![top.to_owned()];
+        if !self.is_running {
+            work.force_entry(top.as_ref())?;
+        }
         while let Some(parent) = pending.pop() {
             self.list(work, &parent, &mut pending, report)?;
         }
@@ -92,7 +101,7 @@ impl<'a> Search<'a> {
 
     fn list(
         &mut self,
-        work: &ConfinedDir,
+        work: &JobFiles,
         parent: &str,
         pending: &mut Vec<String>,
         report: &mut Report<'_>,
@@ -106,7 +115,11 @@ impl<'a> Search<'a> {
             Ok(names) => names,
             Err(error) => return report(parent, Change::Unreadable(error.into())),
         };
-        if names.is_empty() && !self.workspace.has_input(parent) {
+        let is_outside = is_outside_work_dir(parent);
+        if is_outside && names.iter().any(|name| name == CACHE_TAG) {
+            return Ok(());
+        }
+        if names.is_empty() && !is_outside && !self.workspace.has_input(parent) {
             report(parent, Change::EmptyDirectory)?;
         }
 
@@ -127,9 +140,15 @@ impl<'a> Search<'a> {
                 continue;
             };
 
+            if !is_outside && is_outside_work_dir(path) {
+                report(path, Change::Omitted(Omission::InvalidName))?;
+                continue;
+            }
+
             let input = self.touched.remove(path);
             let is_skipped = match input {
                 Some(_) => false,
+                None if is_outside => self.is_skipped_outside(work, path),
                 None if self.workspace.has_input(path) => !self.has_touched_below(path),
                 None => skips_caches && CACHE_DIRS.iter().any(|cache| name == *cache),
             };
@@ -158,6 +177,16 @@ impl<'a> Search<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether this path in `$HOME` or `/tmp` is a cache, or a link or a mount point that
+    /// the host has put there.
+    fn is_skipped_outside(&self, work: &JobFiles, path: &str) -> bool {
+        let is_cache = path.strip_prefix(HOME_DIR) == Some("/.cache")
+            || CACHE_DIRS.iter().any(|dir| Path::new(path).ends_with(dir));
+        let is_unwanted = self.outputs == Outputs::OutDir && is_setting(path);
+        let is_hosts = self.workspace.has_input(path) && work.directory(path.as_ref()).is_err();
+        is_cache || is_unwanted || is_hosts
     }
 
     fn has_touched_below(&self, dir: &str) -> bool {
@@ -190,6 +219,7 @@ pub(crate) fn answer(
                 &work,
                 &mut |path, change| {
                     match change {
+                        Change::File(_) if below.is_empty() && is_setting(path) => {}
                         Change::File(file) if Path::new(path).starts_with(below) => {
                             list.add(path, file.metadata()?.len());
                         }
@@ -241,42 +271,4 @@ fn equals_input(file: &File, input: Option<&Input>) -> io::Result<bool> {
         return Ok(false);
     }
     Ok(blake3::Hasher::new().update_reader(file)?.finalize() == hash.0)
-}
-
-/// Returns the files that the part has left in `$HOME` and `$TMPDIR`, without caches and unreadable
-/// directories.
-pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
-    let mut files = Vec::new();
-    let mut pending = Vec::from_iter(workspace.is_touched(TEMP.as_ref()).then(PathBuf::new));
-    let mut entries_left = TEMPORARY_ENTRIES_MAX;
-    while let Some(parent) = pending.pop() {
-        let Ok(children) = fs::read_dir(workspace.dir.temp().join(&parent)) else {
-            continue;
-        };
-
-        for child in children.flatten().take(entries_left) {
-            entries_left -= 1;
-            let path = parent.join(child.file_name());
-            let name = path.to_string_lossy().into_owned();
-            match child.file_type() {
-                _ if is_scratch(&path) => {}
-                Ok(kind) if kind.is_dir() => pending.push(path),
-                // An empty file is a lock or a mount point.
-                Ok(kind) if kind.is_file() && child.metadata().is_ok_and(|file| file.len() > 0) => {
-                    files.push(name)
-                }
-                _ => {}
-            }
-        }
-    }
-    files
-}
-
-/// Returns whether a tool has left this path as scratch data. `~/tmp` is the user's own directory,
-/// although it starts like the names of `mktemp`.
-fn is_scratch(path: &Path) -> bool {
-    let name = path.strip_prefix("tmp").unwrap_or(path).to_string_lossy();
-    SCRATCH_PREFIXES
-        .split(' ')
-        .any(|prefix| name.starts_with(prefix))
 }

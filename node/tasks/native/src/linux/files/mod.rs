@@ -5,5 +5,6 @@ pub(super) mod archive;
 pub(super) mod caches;
 pub(super) mod changes;
 pub(super) mod inputs;
+pub(super) mod job_files;
 pub(super) mod log;
 pub(super) mod workspace;

@@ -28,7 +28,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_platform::files::confined::{ConfinedDir, Rules};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::host_dir::HostDir;
@@ -40,10 +39,11 @@ use rustix::time::ClockId;
 
 use super::caches;
 use super::inputs::{self, Claim, STEP_BYTES, Sources};
+use super::job_files::{JobFiles, sandbox_path};
 use crate::linux::channel::Channel;
 use crate::linux::limits::disk::{self, Usage, Walk};
 use crate::linux::{sys, user};
-use crate::part_dir::{OUT, PartDir, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree};
+use crate::part_dir::{HOME, OUT, PartDir, SCRATCH, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree};
 use crate::protocol::{HostLink, Launch};
 
 /// The magic numbers of ext4, XFS, Btrfs and F2FS.
@@ -173,7 +173,7 @@ impl Workspace {
             is_work_intact: Cell::new(false),
         };
 
-        for name in [WORK, TEMP, SHARED_MEMORY, STDIN] {
+        for name in [WORK, HOME, SCRATCH, TEMP, SHARED_MEMORY, STDIN] {
             let added = workspace
                 .create_directory(name.as_ref())
                 .and_then(|()| workspace.add_fixed(name.into()));
@@ -334,7 +334,7 @@ impl Workspace {
     ) -> Result<(), Failure> {
         let HostDir { name, destination } = &link.wanted;
         let path = match destination.strip_prefix("~/") {
-            Some(in_home) => format!("{TEMP}/{in_home}"),
+            Some(in_home) => format!("{HOME}/{in_home}"),
             None => format!("{WORK}/{destination}"),
         };
 
@@ -549,7 +549,7 @@ impl Workspace {
             .map(|dir| dir.canonicalize())
             .collect::<io::Result<Vec<_>>>()?;
         let mut initial = Walk::of(&dirs).usage;
-        dirs.extend([WORK, TEMP, STDIN].map(|name| self.dir.0.join(name)));
+        dirs.extend([WORK, HOME, SCRATCH, TEMP, STDIN].map(|name| self.dir.0.join(name)));
 
         if launch.stdin.is_some() {
             initial = initial.plus(Usage {
@@ -580,22 +580,19 @@ impl Workspace {
         })
     }
 
-    /// Opens the working directory, so that no link of the job leads out of it.
-    pub(crate) fn open(&self) -> io::Result<ConfinedDir> {
-        Ok(ConfinedDir::open(
-            &self.dir.work(),
-            Rules {
-                allows_hidden: true,
-                is_durable: false,
-            },
-        )?)
+    /// Opens the job's files, so that no link of the job leads out of them.
+    pub(crate) fn open(&self) -> io::Result<JobFiles> {
+        JobFiles::open(&self.dir)
     }
 
-    /// Returns `false` if the part has certainly not touched this entry of the sandbox's directory.
-    pub(super) fn is_touched(&self, path: &OsStr) -> bool {
-        self.entries
-            .get(path)
-            .is_none_or(|entry| self.may_differ(path, entry))
+    /// Returns `false` if the part has certainly changed nothing at or below this path of its
+    /// [`JobFiles`].
+    pub(super) fn is_touched(&self, path: &str) -> bool {
+        let top = sandbox_path(path.as_ref()).into_os_string();
+        let later = self.entries.range(top.clone()..);
+        later
+            .take_while(|(path, _)| path.as_bytes().starts_with(top.as_bytes()))
+            .any(|(path, entry)| self.may_differ(path, entry))
     }
 
     fn may_differ(&self, path: &OsStr, entry: &Entry) -> bool {
@@ -606,12 +603,10 @@ impl Workspace {
         !both.is_some_and(|(state, current)| is_unchanged(&state.stat, &current, self.sealed_ns))
     }
 
-    /// Returns whether this path of the working directory existed when the part started.
-    pub(super) fn has_input(&self, path: &str) -> bool {
-        path.is_empty()
-            || self
-                .entries
-                .contains_key(Path::new(WORK).join(path).as_os_str())
+    /// Returns whether this path of the [`JobFiles`] existed when the part started.
+    pub(crate) fn has_input(&self, path: &str) -> bool {
+        self.entries
+            .contains_key(sandbox_path(path.as_ref()).as_os_str())
     }
 
     /// Returns the inputs that the part may have changed or removed, by their paths in the working

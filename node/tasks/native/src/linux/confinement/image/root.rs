@@ -12,7 +12,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-use super::super::bubblewrap::{TEMP_DIR, TEMP_DIRS, WORK_DIR};
+use super::super::bubblewrap::{HOME_DIR, SCRATCH_DIR, TEMP_DIR, TEMP_DIRS, WORK_DIR};
 use super::links::{self, AboveRoot, below};
 use crate::linux::files::workspace::Workspace;
 use crate::linux::sys;
@@ -23,7 +23,16 @@ use crate::view;
 pub(in crate::linux) const SOURCE_DIR: &str = "/.image";
 pub(in crate::linux) const NEW_ROOT_DIR: &str = "/.root";
 /// These directories replace whatever the image has at the same path.
-const OWN_DIRS: [&str; 6] = ["/dev", "/proc", "/sys", DATA_DIR, TEMP_DIR, WORK_DIR];
+const OWN_DIRS: [&str; 8] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    DATA_DIR,
+    HOME_DIR,
+    SCRATCH_DIR,
+    TEMP_DIR,
+    WORK_DIR,
+];
 /// These describe the job's user and network, which the image cannot know.
 const HOST_FILES: [&str; 4] = [
     "/etc/group",
@@ -269,6 +278,8 @@ impl View<'_> {
             .or_else(|_| path.strip_prefix(WORK_DIR))
         {
             self.workspace.dir.work().join(inner)
+        } else if let Ok(inner) = path.strip_prefix(HOME_DIR) {
+            self.workspace.dir.home().join(inner)
         } else if let Ok(inner) = path.strip_prefix(TEMP_DIR) {
             self.workspace.dir.temp().join(inner)
         } else {
