@@ -94,7 +94,8 @@ pub struct ProgramOutput {
     pub error: Option<String>,
     pub stdout: Content,
     pub stderr: Content,
-    /// The files that the program wrote to `/out`, by relative path.
+    /// The files that the program wrote to `/out`, by relative path. The other files of a native
+    /// program are below `job/`, `job-home/` and `job-tmp/`.
     pub files: BTreeMap<String, Content>,
 }
 

@@ -216,8 +216,7 @@ pub enum FileSource {
     Host,
     /// The latest checkpoint that this node has.
     Checkpoint,
-    /// The checkpoint before the last unconfirmed one from which the part has continued, or else the
-    /// one before the latest.
+    /// The checkpoint before the latest.
     PreviousCheckpoint,
     /// The last checkpoint whose save the program has confirmed.
     ConfirmedCheckpoint,

@@ -1,9 +1,13 @@
 //! The rule for file names that another machine has chosen.
 //!
 //! Test runners, build tools and git discover and run files in a project automatically, such as
-//! `conftest.py` or `.git/hooks`. No deny list of such names can be complete, so this is an allow
-//! list: a file keeps its name only if its type is data. Any other file, and any hidden directory,
-//! gets the suffix [`UNTRUSTED`].
+//! `conftest.py` or `.git/hooks`. Data has countless formats, but those tools look for few kinds of
+//! files. So these get the suffix [`UNTRUSTED`], and everything else keeps its name:
+//!
+//! - hidden files and directories, from which most tools take their settings
+//! - source code and libraries
+//! - the project files of build tools and test runners, and the directories of installed packages
+//! - [commands](is_command)
 //!
 //! Everything that saves a host's files where the user works applies [`safe_path`]: the command
 //! line, which also writes for Snakemake, plans and the MCP server.
@@ -12,16 +16,28 @@ use mesh30k_ledger::types::is_unprintable;
 
 /// A name that already has this suffix gets it again, so two paths never get the same name.
 pub const UNTRUSTED: &str = ".untrusted";
-/// The extensions of tables and text, arrays, weights, media, scientific formats and archives.
-/// Formats for configuration, such as YAML, TOML and XML, are left out on purpose.
-const DATA_EXTENSIONS: &str = "\
-    arrow avro csv dat db err feather json jsonl log md ndjson orc out parquet sqlite tsv txt xlsx \
-    bin h5 hdf5 mat nc npy npz raw rds \
-    ckpt gguf onnx pt safetensors \
-    avi avif bmp eps exr flac gif html jpeg jpg m4a mkv mov mp3 mp4 ogg opus pdf png srt svg tif \
-    tiff vtt wav webm webp \
-    bai bam bcf bed cif crai cram dcm fa fai fasta fastq fits fq gff gtf nii pdb sam tbi vcf vtk \
-    bz2 gz tar tgz xz zip zst";
+/// The extensions of source code, compiled code and build scripts.
+const CODE_EXTENSIONS: &str = "\
+    py pyc pyd pyi pyo pyw pyx ipy egg egg-link whl smk nf \
+    js cjs mjs jsx ts cts mts tsx coffee vue svelte node wasm \
+    sh bash bats csh fish ksh zsh bat cmd ps1 psm1 command desktop \
+    c cc cpp cu cxx h hh hpp hxx f f90 go rs swift zig \
+    java class jar kt kts groovy gradle scala sbt clj cljc cs fs vb csproj fsproj vbproj props \
+    targets sln \
+    r rmd qmd jl m lua pl pm t php rb rake gemspec ex exs erl hs cabal ml dart el vim tcl \
+    so dylib dll exe mk cmake ninja bzl bazel nix tf";
+/// The files from which build tools and test runners take commands, and the mark of a bare Git
+/// repository.
+const PROJECT_FILES: &str = "\
+    head makefile gnumakefile cmakelists.txt ctesttestfile.txt meson.build sconstruct sconscript \
+    justfile taskfile.yml taskfile.yaml snakefile nextflow.config rakefile gemfile vagrantfile \
+    dockerfile containerfile compose.yml compose.yaml docker-compose.yml docker-compose.yaml \
+    pyproject.toml pytest.ini pytest.toml tox.ini tox.toml setup.cfg mypy.ini pylintrc pyvenv.cfg \
+    uv.toml pixi.toml mise.toml lefthook.yml cargo.toml rust-toolchain rust-toolchain.toml go.mod \
+    go.work package.json deno.json bunfig.toml jest.config.json composer.json phpunit.xml pom.xml \
+    build.xml";
+/// Interpreters load more than source code from these directories, such as `.pth` files.
+const PACKAGE_DIRS: &str = "dist-packages node_modules site-packages";
 /// The hidden files without which a directory of data is incomplete.
 const HIDDEN_DATA: &str = ".snakemake_timestamp .zarray .zattrs .zgroup .zmetadata";
 
@@ -35,7 +51,7 @@ pub fn safe_path(path: &str, known: &str) -> String {
         if is_file {
             is_data(name)
         } else {
-            !name.starts_with('.')
+            !name.starts_with('.') && !has_word(PACKAGE_DIRS, &name.to_ascii_lowercase())
         }
     })
 }
@@ -60,23 +76,29 @@ pub fn original_path(path: &str) -> String {
 pub fn is_data(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     if name.starts_with('.') {
-        return HIDDEN_DATA.split(' ').any(|hidden| hidden == name);
+        return has_word(HIDDEN_DATA, &name);
     }
 
-    // The parts of an array and the chunks of a data set are often only numbered.
-    if name
-        .chars()
-        .all(|letter| letter.is_ascii_digit() || letter == '.')
-    {
-        return true;
-    }
-
-    match name.rsplit_once('.') {
+    let is_code = match name.rsplit_once('.') {
         // By default, pytest runs the examples in these files.
-        Some((stem, "txt")) if stem.starts_with("test") => false,
-        Some((_, extension)) => DATA_EXTENSIONS.split(' ').any(|data| data == extension),
+        Some((stem, "txt")) => stem.starts_with("test"),
+        Some((_, extension)) => has_word(CODE_EXTENSIONS, extension) || name.contains(".so."),
         None => false,
-    }
+    };
+    !is_code && !has_word(PROJECT_FILES, &name)
+}
+
+/// Returns whether a file looks like a command, which a shell may find in its search path: it is
+/// executable, and its name ends in no type, as `python` and `python3.12` do. Data can be
+/// executable too, because some file systems set that bit on every file.
+pub fn is_command(path: &str, is_executable: bool) -> bool {
+    let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
+    let extension = name.rsplit_once('.').map_or("", |(_, extension)| extension);
+    is_executable && !extension.contains(char::is_alphabetic)
+}
+
+fn has_word(list: &str, word: &str) -> bool {
+    list.split(' ').any(|entry| entry == word)
 }
 
 /// Adds [`UNTRUSTED`] to each name in `path` that `is_allowed` rejects. `is_allowed` gets the name,
@@ -124,6 +146,13 @@ mod tests {
             "grid/0.1",
             "grid/.zarray",
             "empty/",
+            "cells.h5ad",
+            "fort.10",
+            "model",
+            "model.pth",
+            "hparams.yaml",
+            "events.out.tfevents.1799151025.lab.7.0",
+            "a.unheard-of",
         ] {
             assert_eq!(safe_path(path, ""), path);
         }
@@ -137,7 +166,9 @@ mod tests {
             "bare/HEAD",
             "pytest.ini",
             "libz.so.1",
-            "a.unheard-of",
+            "CMakeLists.txt",
+            "a/package.json",
+            "tests/test-a.R",
             ".envrc",
             ".mocharc.json",
             "a.csv.untrusted",
@@ -147,6 +178,10 @@ mod tests {
             assert_eq!(original_path(&renamed), path);
         }
         assert_eq!(safe_path(".git/a.csv", ""), ".git.untrusted/a.csv");
+        assert_eq!(
+            safe_path("site-packages/a.pth", ""),
+            "site-packages.untrusted/a.pth"
+        );
         assert_eq!(safe_path("a\x1b\n.csv", "\n"), "a%1b\n.csv.untrusted");
     }
 

@@ -30,7 +30,7 @@ use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskSpec, TaskState, TaskSta
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_terminal::{count, sentence};
-use mesh30k_types::output::{Exit, Omission, OutputIndex, PathSample};
+use mesh30k_types::output::{Exit, Omission, OutputIndex, PathSample, is_setting};
 
 use self::archive::{Archive, is_gone};
 use self::destination::{Destination, results_dir};
@@ -179,7 +179,8 @@ impl Delivery {
     }
 
     /// Delivers the parts that have ended since the last call. Returns `true` once the whole task
-    /// is delivered. This is for the collector, so a part with stdout stays unread.
+    /// is delivered. This is for the collector, so stdout is saved as a file. A part with stdout stays
+    /// unread, so that `task wait` can still print it.
     pub(super) fn catch_up(&mut self, ended: &mut EndedParts) -> Result<bool> {
         self.streams.is_discarded = true;
         while let Some(rows) = ended.next(&self.client, &mut self.task)? {
@@ -354,13 +355,6 @@ impl Delivery {
                  retry, so it was not printed or saved again"
             ));
         }
-        if self.outcome.unsaved_files > 0 {
-            let files = count(self.outcome.unsaved_files, "file");
-            messages.push(format!(
-                "the program wrote {files}; to save the output, run \
-                 `mesh30k task result {id} --out DIR`"
-            ));
-        }
 
         if has_failures
             && self.task.group.is_none()
@@ -512,16 +506,10 @@ impl Delivery {
         let stream_bytes = index.stdout_bytes.saturating_add(index.stderr_bytes);
         let is_buffered =
             self.live.is_none() && stream_bytes <= BUFFERED_BYTES_MAX - self.buffered_bytes;
-        if !is_buffered && index.paths().next().is_none() {
+        let saves_stdout = self.streams.is_discarded && index.stdout_bytes > 0;
+        if !is_buffered && !saves_stdout && index.paths().next().is_none() {
             archive.close()?;
             return Ok(None);
-        }
-
-        let mut streams = Vec::new();
-        if is_buffered {
-            archive.copy_to(stream_bytes, &mut streams)?;
-        } else {
-            archive.copy_to(stream_bytes, &mut io::sink())?;
         }
 
         let mut origin = origin_of(row.part, &row.name, Ending::of(&index.exit));
@@ -531,8 +519,21 @@ impl Delivery {
             .is_some_and(|kept| !kept.contains(&row.part));
         origin.is_repeated = self.kept_parts.is_some() && !origin.is_retried;
         if index.exit == Exit::Stopped {
-            self.outcome.stopped_files += index.files.len();
+            let files = index.files.keys().filter(|path| !is_setting(path));
+            self.outcome.stopped_files += files.count();
         }
+
+        let mut streams = Vec::new();
+        let mut rest_bytes = stream_bytes;
+        if is_buffered {
+            archive.copy_to(std::mem::take(&mut rest_bytes), &mut streams)?;
+        }
+        if saves_stdout {
+            let mut stdout = streams.as_slice().chain(&mut archive);
+            destination.save_stdout(&origin, index.stdout_bytes, &mut stdout)?;
+            rest_bytes = rest_bytes.saturating_sub(index.stdout_bytes);
+        }
+        archive.copy_to(rest_bytes, &mut io::sink())?;
 
         destination.save(&origin, &index, &mut archive)?;
         self.outcome.add_omitted(&index);
@@ -685,6 +686,14 @@ impl Delivery {
     fn check_saved(&self) -> Result<()> {
         if let Some(refusal) = self.dirs().find_map(OutputDir::refusal) {
             bail!(refusal);
+        }
+        if self.outcome.unsaved_files > 0 {
+            bail!(
+                "the program wrote {}, but you have no home directory for results; run \
+                 `mesh30k task result {} --out DIR`",
+                count(self.outcome.unsaved_files, "file"),
+                self.task.id.short()
+            );
         }
         Ok(())
     }

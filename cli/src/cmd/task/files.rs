@@ -13,7 +13,7 @@ use mesh30k_api::tasks::{
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Hash, visible};
 use mesh30k_platform::files::project::ProjectCheck;
-use mesh30k_types::output::LogStream;
+use mesh30k_types::output::{LogStream, saved_path};
 
 use super::delivery::output_dir::{Ending, Names, Origin, OutputDir, Producer, Remedy};
 use super::delivery::streams::LocalStreams;
@@ -42,8 +42,7 @@ pub(crate) struct Files {
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "last")]
     from_checkpoint: Option<CheckpointChoice>,
-    /// Trust the host: do not add .untrusted to the names of source code, hidden files and files of
-    /// unknown types.
+    /// Trust the host: do not add .untrusted to the names of code, project files and hidden files.
     #[arg(long, requires = "output")]
     keep_names: bool,
 }
@@ -178,7 +177,7 @@ impl Selection {
         let mut dir = OutputDir::open(path, producer, names)?;
         let origin = Origin::new(part, "", Ending::Succeeded);
         for file in &self.files.list.files {
-            dir.save(&origin, &file.path, false, |target| {
+            dir.save(&origin, saved_path(&file.path), false, |target| {
                 self.download(&file.path, |bytes| Ok(target.write_all(bytes)?))
                     .map_err(io::Error::other)
             })?;

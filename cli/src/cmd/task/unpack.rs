@@ -11,7 +11,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::system_ms;
@@ -36,8 +36,7 @@ pub(crate) struct Unpack {
     id: String,
     /// The declared files and directories, relative to the current directory.
     paths: Vec<String>,
-    /// Trust the hosts: do not add .untrusted to the names of source code, hidden files and files
-    /// of unknown types.
+    /// Trust the hosts: do not add .untrusted to the names of code, project files and hidden files.
     #[arg(long)]
     keep_names: bool,
 }
@@ -140,7 +139,9 @@ impl Report {
     fn finish(&mut self, mut dir: OutputDir) -> Result<()> {
         dir.create_deferred();
         dir.sync()?;
-        ensure!(!dir.is_unsaved(0), "{}", dir.messages().join("\n"));
+        if dir.is_unsaved(0) {
+            bail!(dir.refusal().unwrap_or_default());
+        }
 
         self.has_renamed_files |= dir.renamings().is_some();
         self.warnings.extend(dir.messages());
@@ -198,7 +199,7 @@ fn save_entry(archive: &mut File, dir: &mut OutputDir, path: &str, entry: &Entry
             })
         }
         Entry::Directory => {
-            dir.defer(&origin, path, None);
+            dir.defer_directory(&origin, path);
             Ok(())
         }
     }
@@ -239,7 +240,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let saved = [
             ("made.py", "made.py"),
-            ("plots/.git/config", "plots/.git.untrusted/config.untrusted"),
+            ("plots/.git/config", "plots/.git.untrusted/config"),
             ("plots/a.png", "plots/a.png"),
             ("plots/log", "plots/log"),
             ("plots/test_a.py", "plots/test_a.py.untrusted"),

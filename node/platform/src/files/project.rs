@@ -8,10 +8,11 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use mesh30k_types::result_names::is_data;
+use mesh30k_types::result_names::{is_command, is_data};
 
 /// The entries that mark a repository or a home directory.
 const MARKERS: [&str; 5] = [".git", ".ssh", ".profile", ".bashrc", ".zshrc"];
@@ -77,7 +78,8 @@ fn may_have_tracked_source(dir: &Path) -> bool {
 /// Hidden files do not count, because `.gitkeep` and `.gitignore` often mark a place for results.
 fn is_source_code(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    !name.starts_with('.') && !is_data(&name)
+    let is_executable = path.metadata().is_ok_and(|file| file.mode() & 0o100 != 0);
+    !name.starts_with('.') && (!is_data(&name) || is_command(&name, is_executable))
 }
 
 /// Returns whether `dir` is the top of a Git repository.

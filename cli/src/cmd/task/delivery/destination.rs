@@ -7,6 +7,8 @@
 //! | [`Outputs::Changes`] | the contents of `out/`, and of the job's own `DIR` |
 //! | [`Outputs::Project`] | everything, and the job's own `DIR/x` as `x` |
 //!
+//! The files from the job's `$HOME` and `/tmp` always go to the task's own directory.
+//!
 //! A file that would be written into a project is first staged in the task's own directory. It
 //! moves into the project once the user has agreed.
 
@@ -24,7 +26,7 @@ use mesh30k_home::config::running::data_home;
 use mesh30k_platform::files::project::ProjectCheck;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::native::{OUT_DIR, Outputs};
-use mesh30k_types::output::{OutputIndex, PathSample};
+use mesh30k_types::output::{OutputIndex, is_outside_work_dir, saved_path};
 
 use super::archive::copy_exact;
 use super::output_dir::{Consent, Names, Origin, OutputDir, Producer, Remedy, resolve_link};
@@ -34,6 +36,8 @@ use crate::output::note;
 /// Parent of the tasks' own directories. It is beside the data directory and not inside it, because
 /// the data directory holds keys and no job may be sent a file from there.
 const RESULTS_DIR: &str = "mesh30k-results";
+/// The file in a task's own directory that has the stdout of a detached task.
+const STDOUT_FILE: &str = "job-stdout";
 
 /// The directories that receive the files of one task.
 pub(super) struct Destination {
@@ -46,11 +50,6 @@ pub(super) struct Destination {
     out: Option<Out>,
     /// The directories that exist so far.
     dirs: BTreeMap<Place, OutputDir>,
-    /// The links and empty directories that could not be created.
-    uncreated: PathSample,
-    /// The files that were saved elsewhere than the job wrote them, so that the project does not
-    /// have them.
-    displaced: PathSample,
 }
 
 /// The directory of `--out`.
@@ -75,8 +74,8 @@ enum Place {
 }
 
 impl Destination {
-    /// Returns `None` if the task has neither `out` nor `work_dir`, the directory in which it was
-    /// submitted. Also returns `None` if there is neither a `results_dir` nor an `out`.
+    /// `work_dir` is the directory in which the task was submitted. Returns `None` if there is
+    /// neither a `results_dir` nor an `out`.
     pub(crate) fn open(
         task: Producer,
         outputs: Outputs,
@@ -86,9 +85,6 @@ impl Destination {
         consent: Consent,
     ) -> Result<Option<Self>> {
         let results_dir = results_dir.or_else(|| Some(out?.join(RESULTS_DIR)));
-        if work_dir.is_none() && out.is_none() {
-            return Ok(None);
-        }
         let Some(results_dir) = results_dir else {
             return Ok(None);
         };
@@ -103,8 +99,6 @@ impl Destination {
                 .map(|path| Out::open(path, outputs, work_dir))
                 .transpose()?,
             dirs: BTreeMap::new(),
-            uncreated: PathSample::default(),
-            displaced: PathSample::default(),
         };
         if destination
             .out
@@ -135,13 +129,6 @@ impl Destination {
 
         for (path, bytes) in &index.files {
             let (place, name) = self.route(origin, path, &taken);
-            if self.outputs == Outputs::Project
-                && place != Place::Staging
-                && name == path
-                && index.exit.code() == 0
-            {
-                self.displaced.add(path);
-            }
             let is_executable = index.executables.contains(path);
             self.dir(place)?
                 .save(origin, name, is_executable, |mut file| {
@@ -155,10 +142,7 @@ impl Destination {
             .filter(|path| prefix.strip_suffix('/') != Some(path.as_str()))
         {
             let (place, name) = self.route(origin, path, &taken);
-            match self.dirs.get_mut(&place) {
-                Some(dir) => dir.defer(origin, name, None),
-                None => self.uncreated.add(&format!("{path}/")),
-            }
+            self.dir(place)?.defer_directory(origin, name);
         }
 
         for (path, text) in &index.links {
@@ -167,14 +151,24 @@ impl Destination {
             let target = target
                 .as_deref()
                 .map(|target| self.route(origin, target, &taken));
-            match (self.dirs.get_mut(&place), target) {
-                (Some(dir), Some((other, target))) if other == place => {
-                    dir.defer(origin, name, Some(target))
-                }
-                _ => self.uncreated.add(&format!("{path} -> {text}")),
-            }
+            let target = target.filter(|(other, _)| *other == place);
+            self.dir(place)?
+                .defer_link(origin, name, text, target.map(|(_, target)| target));
         }
         Ok(())
+    }
+
+    /// Saves the next `bytes` of `contents` as a part's stdout.
+    pub(super) fn save_stdout(
+        &mut self,
+        origin: &Origin,
+        bytes: u64,
+        contents: &mut impl Read,
+    ) -> Result<()> {
+        self.dir(Place::Own)?
+            .save(origin, STDOUT_FILE, false, |mut file| {
+                copy_exact(contents, bytes, &mut file)
+            })
     }
 
     /// Returns the directory that receives the job's file `path`, and the file's path in that
@@ -185,8 +179,8 @@ impl Destination {
         path: &'a str,
         taken: &BTreeSet<&str>,
     ) -> (Place, &'a str) {
-        let Some(out) = &mut self.out else {
-            return (Place::Own, path);
+        let Some(out) = self.out.as_mut().filter(|_| !is_outside_work_dir(path)) else {
+            return (Place::Own, saved_path(path));
         };
         let second = out
             .second_prefix
@@ -343,20 +337,6 @@ impl Destination {
         }
 
         messages.extend(self.leftovers());
-        if self.displaced.count() > 0 {
-            let id = &self.task.id;
-            messages.push(format!(
-                "not written into the project, so later jobs will not see this version: {}; to \
-                 write it, run `mesh30k task result {id} --out .` there",
-                self.displaced
-            ));
-        }
-        if self.uncreated.count() > 0 {
-            messages.push(format!(
-                "warning: did not create these links or empty directories: {}",
-                self.uncreated
-            ));
-        }
 
         let is_out_unused = self
             .dirs
@@ -367,7 +347,7 @@ impl Destination {
             && let Some(out) = &self.out
         {
             let cause = match self.outputs {
-                Outputs::Project => "the job has created or changed none",
+                Outputs::Project => "the job has created or changed none in the project",
                 Outputs::Changes => "without --project, it receives only the files in out/",
                 Outputs::OutDir => "a program must write its files to out/, or to /out under WASI",
             };

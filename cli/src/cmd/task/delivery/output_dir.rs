@@ -35,11 +35,13 @@ use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Rules};
 use mesh30k_tasks_core::spec::inheritance::PartDirs;
 use mesh30k_terminal::count;
 use mesh30k_types::blob::check_path;
-use mesh30k_types::output::{Exit, PathSample};
-use mesh30k_types::result_names::{original_path, path_outside_projects, safe_path};
+use mesh30k_types::output::{Exit, PathSample, is_setting};
+use mesh30k_types::result_names::{
+    UNTRUSTED, is_command, original_path, path_outside_projects, safe_path,
+};
 
 pub(in crate::cmd::task) use self::links::resolve_link;
-use super::provenance::{ExistingFile, write_result};
+use super::provenance::{ExistingFile, write_result, writing_task};
 
 /// Hidden names are allowed here, because [`OutputDir::save`] checks them itself. Writes are not
 /// synced one by one, which would be slow; [`OutputDir::sync`] syncs them in batches.
@@ -62,8 +64,7 @@ pub(crate) struct Consent {
     /// code; old files move to DIR/.replaced/.
     #[arg(long)]
     pub(super) overwrite: bool,
-    /// Trust the hosts: do not add .untrusted to the names of source code, hidden files and files
-    /// of unknown types.
+    /// Trust the hosts: do not add .untrusted to the names of code, project files and hidden files.
     #[arg(long)]
     pub(crate) keep_names: bool,
 }
@@ -104,13 +105,19 @@ pub(crate) enum Names {
 enum Notice {
     /// The user's file stays, because it is newer than the task.
     Edited,
+    /// The same, but the file is this task's result, which the user has edited.
+    Revised,
     /// A result was renamed, and a different, older file still has its original name.
     Stale,
     Replaced,
     Renamed,
+    LinkAsText,
     /// A link or an empty directory is missing.
     NotCreated,
 }
+
+/// The notices about a result that is not where a script would read it. They fail the command.
+const REFUSALS: [Notice; 3] = [Notice::Stale, Notice::Edited, Notice::NotCreated];
 
 /// Whether a result may take a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -150,6 +157,8 @@ pub(crate) struct OutputDir {
     /// What the directory holds of this task.
     saved: BTreeMap<String, Saved>,
     deferred: Vec<links::Deferred>,
+    /// The files that are renamed because they are commands, by part and path in the job.
+    commands: BTreeSet<(u32, String)>,
     /// The parts with a file whose content is only on the node.
     unsaved_parts: BTreeSet<u32>,
     /// The paths that were saved or moved since the last sync.
@@ -271,6 +280,7 @@ impl OutputDir {
             notices: BTreeMap::new(),
             saved: BTreeMap::new(),
             deferred: Vec::new(),
+            commands: BTreeSet::new(),
             unsaved_parts: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             claims: BTreeMap::new(),
@@ -290,6 +300,9 @@ impl OutputDir {
         fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<()> {
         check_path(path)?;
+        if is_command(path, is_executable) {
+            self.commands.insert((origin.part, path.to_owned()));
+        }
         let places = self.places(origin, path);
         let target = self.place(origin, places.shared, places.own)?;
         if places.is_renamed {
@@ -323,9 +336,11 @@ impl OutputDir {
 
     /// Removes the unchanged copy of a file that an earlier delivery has saved under another name.
     fn remove_renamed_copy(&self, path: &str) {
-        let renamed = safe_path(path, path);
-        if renamed != path
-            && let Ok(Some(copy)) = ExistingFile::read(&self.root, &renamed)
+        let mut renamed = safe_path(path, path);
+        if renamed == path {
+            renamed.push_str(UNTRUSTED);
+        }
+        if let Ok(Some(copy)) = ExistingFile::read(&self.root, &renamed)
             && copy.writer.is_some()
             && !self.differs(path, &renamed)
         {
@@ -401,9 +416,10 @@ impl OutputDir {
         self.unsaved_parts.contains(&part)
     }
 
-    /// Names the old files that a script could take for the renamed results, if there are any.
+    /// Names the results that are missing, and the old files that a script could take for them.
     pub(crate) fn refusal(&self) -> Option<String> {
-        self.explain(Notice::Stale)
+        let refusals = Vec::from_iter(REFUSALS.into_iter().filter_map(|it| self.explain(it)));
+        (!refusals.is_empty()).then(|| refusals.join("\n"))
     }
 
     /// Says which files were replaced, if any.
@@ -439,8 +455,8 @@ impl OutputDir {
                 "did not replace {files} in {dir}, because only data keeps its name: {paths}\n\
                  The new versions end in .untrusted. If you trust the hosts, {keep_names}"
             ),
-            Notice::Edited => format!(
-                "warning: kept {files} in {dir} that changed after the task began: {paths}\n\
+            Notice::Edited | Notice::Revised => format!(
+                "kept {files} in {dir} that changed after the task began: {paths}\n\
                  To get the task's version, move yours away and {again}"
             ),
             Notice::Replaced => {
@@ -453,8 +469,12 @@ impl OutputDir {
                 "warning: renamed {files} in {dir} that your tools might run: {paths}\n\
                  If you trust the hosts, {keep_names}"
             ),
+            Notice::LinkAsText => format!(
+                "saved the targets of links that lead outside the result as text, in {dir}: {paths}"
+            ),
             Notice::NotCreated => format!(
-                "warning: did not create these links or empty directories in {dir}: {paths}"
+                "cannot create these links or empty directories in {dir}: {paths}\n\
+                 Move away what has their names, and {again}"
             ),
         })
     }
@@ -502,7 +522,7 @@ impl OutputDir {
         let warnings = self
             .notices
             .keys()
-            .filter(|notice| **notice != Notice::Stale);
+            .filter(|notice| !REFUSALS.contains(notice));
         messages.extend(warnings.filter_map(|notice| self.explain(*notice)));
         let failed = sample(
             self.saved
@@ -530,10 +550,18 @@ impl OutputDir {
     /// Returns the two possible paths for a part's file. For a directory, `path` must end with a
     /// slash; the returned paths never do.
     fn places(&self, origin: &Origin, path: &str) -> Places {
+        let is_command = self.commands.contains(&(origin.part, path.to_owned()));
         let [shared, own] = [&origin.shared_dir, &origin.own_dir].map(|dir| {
             let path = format!("{dir}{path}");
             let renamed = match self.names {
-                Names::Data => safe_path(&path, &origin.own_dir),
+                Names::Data => {
+                    let safe = safe_path(&path, &origin.own_dir);
+                    if is_command && !safe.ends_with(UNTRUSTED) {
+                        format!("{safe}{UNTRUSTED}")
+                    } else {
+                        safe
+                    }
+                }
                 Names::OutsideProjects => path_outside_projects(&path, &origin.own_dir),
                 Names::All => path,
             };
@@ -580,13 +608,12 @@ impl OutputDir {
             })?;
         }
 
-        self.collision.get_or_insert_with(|| {
-            let example = self.path.join(&own);
-            format!(
+        if self.collision.is_none() && !is_setting(&shared) {
+            self.collision = Some(format!(
                 "several parts wrote {shared}, so each has its own directory, as in {}",
-                example.display()
-            )
-        });
+                self.path.join(&own).display()
+            ));
+        }
         self.claims.insert(shared, None);
         self.reserve(own)
     }
@@ -683,7 +710,15 @@ impl OutputDir {
 
     fn record(&mut self, part: u32, path: &str, room: TargetState) {
         if room == TargetState::Edited {
-            self.note(Notice::Edited, path);
+            let has_arrived = writing_task(&self.path.join(path)).as_ref() == Some(&self.task_id);
+            self.note(
+                if has_arrived {
+                    Notice::Revised
+                } else {
+                    Notice::Edited
+                },
+                path,
+            );
             self.unsaved_parts.insert(part);
         } else {
             self.saved.insert(path.to_owned(), Saved::File);
@@ -692,7 +727,9 @@ impl OutputDir {
     }
 
     fn note(&mut self, notice: Notice, path: &str) {
-        self.notices.entry(notice).or_default().add(path);
+        if REFUSALS.contains(&notice) || !is_setting(path) {
+            self.notices.entry(notice).or_default().add(path);
+        }
     }
 
     /// Returns whether the files on disk suggest that an evicted part wrote the same path.
@@ -737,9 +774,10 @@ impl OutputDir {
     }
 }
 
+/// Leaves out the settings that tools have written.
 fn sample(paths: impl Iterator<Item: AsRef<str>>) -> PathSample {
     let mut sample = PathSample::default();
-    for path in paths {
+    for path in paths.filter(|path| !is_setting(path.as_ref())) {
         sample.add(path.as_ref());
     }
     sample

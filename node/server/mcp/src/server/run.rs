@@ -31,9 +31,10 @@ const HEADER_BYTES: usize = 1_024;
 /// Run an installed command or a WebAssembly (WASI preview 1) program on the mesh, and return its
 /// exit code, stdout, stderr and files. It is confined, and has no network. A WASI program finds
 /// its input files in /in, and the files that it writes to /out are returned. A command uses in/
-/// and out/ in its working directory instead. The machine that runs it can read its input. A
-/// command is free, but your token must allow jobs. A WASI program costs at most 1 FTNS plus fees.
-/// If `state` is still `working` after 25 seconds, call `wait` with the `id`, and then `save`.
+/// and out/ in its working directory instead, and its other files come back below job/. The
+/// machine that runs it can read its input. A command is free, but your token must allow jobs. A
+/// WASI program costs at most 1 FTNS plus fees. If `state` is still `working` after 25 seconds, call
+/// `wait` with the `id`, and then `save`.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Run {

@@ -6,7 +6,7 @@ use mesh30k_api::calls::{CallProgram, Content, PROGRAM_OUTPUT_BYTES_MAX};
 use mesh30k_tasks_core::spec::{NativeProgram, Program, WasmProgram};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{Limits, Mount, OUTPUT_DIR, TEMP_DIR};
-use mesh30k_types::native::ResourceRequest;
+use mesh30k_types::native::{Outputs, ResourceRequest};
 
 use crate::http::problem::ApiError;
 
@@ -80,6 +80,7 @@ pub(super) fn unpack(program: CallProgram) -> Result<(Program, Vec<Vec<u8>>), Ap
                 env,
                 mounts,
                 resources,
+                outputs: Outputs::Changes,
                 ..NativeProgram::default()
             }),
             blobs,

@@ -13,7 +13,10 @@ use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock;
 use mesh30k_tasks::Task;
 use mesh30k_types::failure::FailureCode;
-use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, OutputIndex};
+use mesh30k_types::native::{OUT_DIR, Outputs};
+use mesh30k_types::output::{
+    Exit, INDEX_BYTES_MAX, LINK_SUFFIX, OutputIndex, is_outside_work_dir, is_setting, saved_path,
+};
 
 use crate::http::problem::ApiError;
 use crate::ledger::blocking;
@@ -72,7 +75,8 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     let lease = task.peek_output(0).await?;
     check_readable(lease.blob().size)?;
     task.acknowledge(0);
-    let archive = blocking(move || File::open(lease.path()).and_then(read_archive)).await?;
+    let outputs = status.outputs;
+    let archive = blocking(move || read_archive(File::open(lease.path())?, outputs)).await?;
     let (exit, contents, files) = archive.map_err(|error| ApiError::internal(&error))?;
 
     // A result from the cache has no run.
@@ -152,7 +156,7 @@ fn failed(status: &TaskStatus, failure_code: FailureCode, reason: &str) -> CallS
 
 /// Reads an archive that has passed [`check_readable`]. Appends a line to stderr for each group of
 /// files that the archive omits.
-fn read_archive(mut archive: impl Read) -> io::Result<Archive> {
+fn read_archive(mut archive: impl Read, outputs: Outputs) -> io::Result<Archive> {
     let index = OutputIndex::read(&mut archive)?;
     let mut read_bytes = |length: u64| {
         let mut bytes = Vec::new();
@@ -167,15 +171,37 @@ fn read_archive(mut archive: impl Read) -> io::Result<Archive> {
     for (omission, paths) in &index.omitted {
         stderr.extend(format!("mesh30k: {paths}: {omission}\n").bytes());
     }
-    let files = index
-        .files
-        .into_iter()
-        .map(|(path, length)| Ok((path, Content::new(read_bytes(length)?))));
-    Ok((
-        index.exit,
-        [stdout, stderr],
-        files.collect::<io::Result<_>>()?,
-    ))
+
+    let mut files = BTreeMap::new();
+    let mut add = |path: &str, content: Vec<u8>| {
+        if is_setting(path) {
+            return Ok(());
+        }
+        match files.insert(name_in_call(path, outputs), Content::new(content)) {
+            Some(_) => Err(io::Error::other(format!(
+                "two output files have the name of {path:?}"
+            ))),
+            None => Ok(()),
+        }
+    };
+    for (path, length) in &index.files {
+        add(path, read_bytes(*length)?)?;
+    }
+    for (path, target) in index.links {
+        add(&format!("{path}{LINK_SUFFIX}"), target.into_bytes())?;
+    }
+    Ok((index.exit, [stdout, stderr], files))
+}
+
+/// Names a file by its path in `out/`. The rest of a native job's working directory is in `job/`.
+fn name_in_call(path: &str, outputs: Outputs) -> String {
+    match path.split_once('/') {
+        _ if outputs != Outputs::Changes || is_outside_work_dir(path) => {
+            saved_path(path).to_owned()
+        }
+        Some((OUT_DIR, name)) => name.to_owned(),
+        _ => format!("job/{path}"),
+    }
 }
 
 /// Describes an abnormal exit. A call cannot raise its limits, so the usual advice does not apply.

@@ -155,7 +155,7 @@ fn every_file_has_one_place() {
 fn hostile_host_plants_no_code_even_with_consent() {
     let planted = ".envrc .git/config .git/hooks/pre-commit a/.GIT/config a/.gitignore bare/HEAD \
         conftest.py conftest.py.untrusted a/test_a.py a/test.txt a/b.test.js a/__pycache__/a.pyc \
-        .failed/a \x1b[2J a/__mocks__/lodash.js a/test/b.js a/unknown.type b/conftest.py>../.envrc";
+        .failed/a \x1b[2J a/__mocks__/lodash.js a/test/b.js a/pytest.ini b/conftest.py>../.envrc";
     for out in [Some("results"), Some(".")] {
         let project = Project::with(&[".git/config"]);
         let mut destination =
@@ -238,19 +238,42 @@ fn links_lead_only_to_the_files_of_their_task() {
     let hostile = "root>/etc up>.. d/top>.. chain>d/top/.. loop>loop d/self>../d leak>secret \
         dir/below>../d/f";
     let entries = format!("d/f dir>d e/so>so.1 e/so.1>../d/f {hostile}");
-    let messages = project
-        .deliver(Outputs::Project, Some("results"), KEEP_NAMES, &[&entries])
-        .messages(true);
+    let destination = project.deliver(Outputs::Project, Some("results"), KEEP_NAMES, &[&entries]);
+    let messages = destination.messages(true);
     assert_eq!(
         project.list("results"),
-        "d/f dir>d e/so.1>../d/f e/so>../d/f secret"
+        "chain.symlink d/f d/self.symlink d/top.symlink dir>d e/so.1>../d/f e/so>../d/f \
+         leak.symlink loop.symlink root.symlink secret up.symlink"
     );
-    assert!(
-        ["root -> /etc", "leak -> secret"]
-            .iter()
-            .all(|link| messages.concat().contains(link)),
-        "{messages:?}"
+    assert_eq!(project.read("results/root.symlink"), "/etc");
+    assert!(messages.concat().contains("leak.symlink"), "{messages:?}");
+    // Nothing is written through a link.
+    assert!(destination.dirs().any(|dir| dir.is_unsaved(0)));
+}
+
+#[test]
+fn home_goes_to_the_own_directory_and_its_settings_are_not_listed() {
+    let project = Project::with(&[]);
+    let settings =
+        ".job-home/.config/a .job-home/.tool/.git/HEAD .job-home/.python>/usr/bin/python";
+    let quiet = project.deliver(Outputs::Project, None, Consent::default(), &[settings; 2]);
+    assert_eq!(quiet.messages(true), [""; 0]);
+    assert_eq!(
+        project.read("../data/5f/part-1/job-home/.config/a"),
+        CONTENT
     );
+
+    let files = "fit.csv .job-home/runs/fit.csv .job-tmp/model";
+    let project = Project::with(&[]);
+    let delivered = project.deliver(
+        Outputs::Project,
+        Some("results"),
+        Consent::default(),
+        &[files],
+    );
+    assert_eq!(project.list(""), "results/fit.csv");
+    assert_eq!(project.list(OWN_DIR), "job-home/runs/fit.csv job-tmp/model");
+    assert!(delivered.messages(true).concat().contains("job-home/runs"));
 }
 
 #[test]
@@ -306,7 +329,8 @@ fn project_changes_only_after_consent_and_keeps_edits() {
         paths.map(|path| project.read(path)),
         ["edit", CONTENT, CONTENT, "mine"]
     );
-    assert_eq!(project.list(OWN_DIR), "edited.untrusted");
+    assert_eq!(project.list(OWN_DIR), "edited");
+    assert!(destination.dirs().any(|dir| dir.refusal().is_some()));
 }
 
 #[test]

@@ -2,24 +2,29 @@
 //! can move files.
 //!
 //! Each link points directly at something that this task has saved. So a link cannot leave the
-//! directory, form a chain or a loop, or point at one of the user's files.
+//! directory, form a chain or a loop, or point at one of the user's files. Any other link is saved
+//! as a text file, as git does on a file system without links.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use mesh30k_types::blob::{check_path, is_inner_link};
+use mesh30k_types::output::LINK_SUFFIX;
 
 use super::{Ending, Notice, Origin, OutputDir, Saved};
 
 /// Maximum length of a chain of links, as in `libz.so -> libz.so.1 -> libz.so.1.3`.
 const HOPS_MAX: usize = 8;
 
-/// A link, or an empty directory if it has no target.
+/// A link, or an empty directory if it has no text.
 pub(super) struct Deferred {
     origin: Origin,
     /// Ends with a slash for a directory.
     path: String,
+    /// The link's target, as the job has written it.
+    text: Option<String>,
+    /// The path of the same part to which the link leads, if there is one.
     target: Option<String>,
 }
 
@@ -65,24 +70,33 @@ pub(super) fn link_text(path: &str, target: &str) -> PathBuf {
 }
 
 impl OutputDir {
-    /// Notes a link to another path of the same part, or an empty directory, for
-    /// [`Self::create_deferred`].
-    pub(in crate::cmd::task) fn defer(
+    /// Notes a link for [`Self::create_deferred`].
+    pub(in crate::cmd::task) fn defer_link(
         &mut self,
         origin: &Origin,
         path: &str,
+        text: &str,
         target: Option<&str>,
     ) {
-        let slash = if target.is_some() { "" } else { "/" };
         self.deferred.push(Deferred {
             origin: origin.clone(),
-            path: format!("{path}{slash}"),
+            path: path.to_owned(),
+            text: Some(text.to_owned()),
             target: target.map(str::to_owned),
         });
     }
 
-    /// Creates the links and empty directories. They hold no content, so a failure is only a
-    /// warning.
+    /// Notes an empty directory for [`Self::create_deferred`].
+    pub(in crate::cmd::task) fn defer_directory(&mut self, origin: &Origin, path: &str) {
+        self.deferred.push(Deferred {
+            origin: origin.clone(),
+            path: format!("{path}/"),
+            text: None,
+            target: None,
+        });
+    }
+
+    /// Creates the links and empty directories. [`Self::refusal`] names those that are missing.
     pub(in crate::cmd::task) fn create_deferred(&mut self) {
         let deferred = std::mem::take(&mut self.deferred);
         let mut writers = BTreeMap::<String, usize>::new();
@@ -95,12 +109,13 @@ impl OutputDir {
         for Deferred {
             origin,
             path,
+            text,
             target,
         } in deferred
         {
             let places = self.places(&origin, &path);
-            let is_contested = target.is_some() && writers.get(&places.shared) != Some(&1);
-            let is_taken = target.is_some() && !self.colliding(&places.shared).is_empty();
+            let is_contested = text.is_some() && writers.get(&places.shared) != Some(&1);
+            let is_taken = text.is_some() && !self.colliding(&places.shared).is_empty();
             let is_separate = origin.ending != Ending::Succeeded || is_contested || is_taken;
             let place = if is_separate {
                 places.own
@@ -112,20 +127,24 @@ impl OutputDir {
                     .saved_place(&origin, target)
                     .or_else(|| self.saved_place(&origin, &format!("{target}/")))
                     .is_some_and(|target| self.link(&place, &target).is_ok()),
-                None => self.create_directory(&place).is_ok(),
+                None => text.is_none() && self.create_directory(&place).is_ok(),
             };
-            if !is_created {
-                self.note(
-                    Notice::NotCreated,
-                    &format!(
-                        "{place}{}",
-                        target.map_or("/".to_owned(), |to| format!(" -> {to}"))
-                    ),
-                );
-            } else if places.is_renamed {
-                self.note(Notice::Renamed, &place);
+            if is_created {
+                if places.is_renamed {
+                    self.note(Notice::Renamed, &place);
+                }
+            } else if text.is_none_or(|text| self.save_as_text(&origin, &path, &text).is_err()) {
+                self.note(Notice::NotCreated, &place);
+                self.unsaved_parts.insert(origin.part);
             }
         }
+    }
+
+    fn save_as_text(&mut self, origin: &Origin, path: &str, text: &str) -> Result<()> {
+        let name = format!("{path}{LINK_SUFFIX}");
+        self.save(origin, &name, false, |file| file.write_all(text.as_bytes()))?;
+        self.note(Notice::LinkAsText, &name);
+        Ok(())
     }
 
     /// Returns where a file or a directory of this part was saved.

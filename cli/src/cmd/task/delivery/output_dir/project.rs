@@ -76,6 +76,9 @@ impl OutputDir {
             if to.contains(UNTRUSTED) {
                 self.note(Notice::Renamed, &to);
             }
+            if !is_taken && *saved != Saved::File {
+                self.note(Notice::NotCreated, &to);
+            }
             taken.extend(is_taken.then(|| from.clone()));
         }
         self.sync()?;

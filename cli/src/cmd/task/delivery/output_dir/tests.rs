@@ -217,6 +217,22 @@ fn host_replaces_only_data_and_the_old_file_is_kept() {
 }
 
 #[test]
+fn command_is_renamed_but_data_without_a_type_is_not() {
+    let home = tempfile::tempdir().unwrap();
+    let mut dir = OutputDir::open(home.path(), task("5f"), Names::Data).unwrap();
+    let origin = Origin::new(0, "", Ending::Succeeded);
+    for (path, is_executable, saved) in [
+        ("model", false, "model"),
+        ("table.csv", true, "table.csv"),
+        ("bin/python", true, "bin/python.untrusted"),
+        ("bin/python3.12", true, "bin/python3.12.untrusted"),
+    ] {
+        dir.save(&origin, path, is_executable, |_| Ok(())).unwrap();
+        assert!(home.path().join(saved).exists(), "{path}");
+    }
+}
+
+#[test]
 fn collision_does_not_move_the_users_file() {
     let home = tempfile::tempdir().unwrap();
     write_before_task(&home.path().join("known"), "1");
@@ -228,6 +244,7 @@ fn collision_does_not_move_the_users_file() {
     let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
     assert_eq!(["edited", "known"].map(read), ["mine", "1"]);
     assert_eq!([0, 1].map(|part| dir.is_unsaved(part)), [true, false]);
+    assert!(dir.refusal().unwrap().contains("edited"));
 }
 
 #[test]
