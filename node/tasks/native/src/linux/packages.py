@@ -35,6 +35,14 @@ def refuse(problem: str, advice: str) -> None:
         os._exit(1)
 
 
+def is_from_job(path: str) -> bool:
+    """A job that installs packages by itself gets the same ones on the submitter's machine."""
+    try:
+        return os.stat(path).st_ctime_ns > os.stat(__file__).st_ctime_ns
+    except OSError:
+        return False
+
+
 def read(path: str) -> str:
     try:
         with open(path, encoding="utf-8", errors="replace") as file:
@@ -56,7 +64,7 @@ class Guard:
 
     def find_spec(self, name: str, path: "Sequence[str] | None" = None, target: "ModuleType | None" = None) -> None:
         advice = self.words["modules"].get(name) or self.words["missing"].get(name)
-        if advice is None or self.is_system_program():
+        if advice is None or self.is_system_program() or is_from_job(f"{sys.prefix}/bin"):
             return
 
         finders = (it for it in sys.meta_path if it is not self and hasattr(it, "find_spec"))
@@ -74,7 +82,7 @@ class Guard:
     def is_same(self, name: str, spec: "ModuleSpec") -> bool:
         places = spec.submodule_search_locations or [spec.origin or ""]
         sites = [it for it in map(os.path.dirname, places) if it.endswith(("/site-packages", "/dist-packages"))]
-        return all(self.has_same_distribution(site, name) for site in sites)
+        return all(is_from_job(site) or self.has_same_distribution(site, name) for site in sites)
 
     def has_same_distribution(self, site: str, module: str) -> bool:
         for entry in os.listdir(site):

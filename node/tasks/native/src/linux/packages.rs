@@ -4,11 +4,9 @@
 use std::borrow::Cow;
 use std::fs;
 use std::io::{self, Write as _};
-use std::path::PathBuf;
 
-use super::confinement::bubblewrap;
 use super::files::workspace::Workspace;
-use crate::enforcement::Confinement;
+use super::spawn::home_and_scratch;
 use crate::environment::{R_LIBRARIES_VARIABLE, UNSENT_VARIABLE};
 use crate::protocol::Launch;
 
@@ -25,14 +23,12 @@ pub(super) fn prepare<'a>(
 ) -> io::Result<Cow<'a, Launch>> {
     let mut prepared = Cow::Borrowed(launch);
     if launch.env.contains_key(UNSENT_VARIABLE) {
-        let dir = workspace.dir.temp().join(GUARD_DIR);
+        let dir = workspace.dir.scratch().join(GUARD_DIR);
         fs::create_dir(&dir)?;
         fs::File::create_new(dir.join("sitecustomize.py"))?.write_all(GUARD.as_bytes())?;
 
-        let seen_as = match launch.confinement {
-            Confinement::Bubblewrap => PathBuf::from(bubblewrap::TEMP_DIR).join(GUARD_DIR),
-            Confinement::Landlock | Confinement::Unconfined => dir,
-        };
+        let [_, scratch] = home_and_scratch(launch, workspace);
+        let seen_as = scratch.join(GUARD_DIR);
         let paths = match launch.env.get("PYTHONPATH") {
             Some(own) if !own.is_empty() => format!("{}:{own}", seen_as.display()),
             _ => seen_as.display().to_string(),
@@ -54,6 +50,6 @@ pub(super) fn prepare<'a>(
 
 /// Returns whether the guard has refused an import. A shell or the program may have ignored that.
 pub(super) fn has_refused(launch: &Launch, workspace: &Workspace) -> bool {
-    let marker = || workspace.dir.temp().join(REFUSED).symlink_metadata();
+    let marker = || workspace.dir.scratch().join(REFUSED).symlink_metadata();
     launch.env.contains_key(UNSENT_VARIABLE) && marker().is_ok()
 }

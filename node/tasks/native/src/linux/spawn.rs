@@ -371,7 +371,7 @@ fn inner_dirs(launch: &Launch, workspace: &Workspace) -> Vec<PathBuf> {
 }
 
 /// Returns the job's `$HOME` and `$TMPDIR`.
-fn home_and_scratch(launch: &Launch, workspace: &Workspace) -> [PathBuf; 2] {
+pub(super) fn home_and_scratch(launch: &Launch, workspace: &Workspace) -> [PathBuf; 2] {
     match launch.confinement {
         Confinement::Bubblewrap => [bubblewrap::HOME_DIR, bubblewrap::SCRATCH_DIR].map(Into::into),
         Confinement::Landlock | Confinement::Unconfined => {

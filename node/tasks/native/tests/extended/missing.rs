@@ -1,5 +1,6 @@
 //! A part that lacks the network, or one of its submitter's packages, says so.
 
+use std::fs;
 use std::net::TcpListener;
 
 use mesh30k_native::environment::{R_LIBRARIES_VARIABLE, UNSENT_VARIABLE};
@@ -47,20 +48,32 @@ async fn only_a_failure_after_an_attempt_names_the_network() {
 #[tokio::test]
 async fn part_fails_if_it_imports_a_package_that_was_not_sent() {
     const UNSENT: &str = "packages same-1.0 other-2.0\nadvice send it\nmodules same other gone own";
-    const SETUP: &str = r#"mkdir -p site-packages/same-1.0.dist-info site-packages/other-1.0.dist-info
-        touch site-packages/same.py site-packages/other.py own.py
-        echo 'print("hidden")' >site-packages/sitecustomize.py
-        try() { python3 -c "with __import__('contextlib').suppress(BaseException): import $1" | cat; }
-        "#;
+    const TRY: &str = r#"python3 -c "with __import__('contextlib').suppress(BaseException): import $MODULES" | cat"#;
 
     for host in Host::each_mode() {
-        for (modules, problem) in [
-            ("gone", "was not sent; send it"),
-            ("same, own, json", ""),
-            ("other", "another version"),
+        let site = host.path("opt/site-packages");
+        for name in ["same", "other"] {
+            fs::create_dir_all(site.join(format!("{name}-1.0.dist-info"))).unwrap();
+            fs::write(site.join(format!("{name}.py")), "").unwrap();
+        }
+        fs::write(site.join("sitecustomize.py"), "print('hidden')").unwrap();
+
+        for (setup, modules, problem) in [
+            ("", "gone", "was not sent; send it"),
+            ("touch own.py", "same, own, json", ""),
+            ("", "other", "another version"),
+            (
+                "python3 -Sm venv --without-pip v; . v/bin/activate",
+                "gone",
+                "",
+            ),
         ] {
-            let mut run = host.shell(&format!("{SETUP}try '{modules}'"));
-            let variables = [(UNSENT_VARIABLE, UNSENT), ("PYTHONPATH", "site-packages")];
+            let mut run = host.shell(&format!("{setup}\n{TRY}"));
+            let variables = [
+                (UNSENT_VARIABLE, UNSENT),
+                ("PYTHONPATH", site.to_str().unwrap()),
+                ("MODULES", modules),
+            ];
             let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
             run.job.env.extend(variables);
 
