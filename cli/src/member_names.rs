@@ -1,7 +1,13 @@
-//! Replaces node IDs and account addresses with member names, in text that the node wrote.
+//! Translates between member names, and node IDs and account addresses.
 
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result};
+use mesh30k_agents_core::names::{OWNERS_MAX, Owner, OwnerList, OwnerListError};
+use mesh30k_api::{routes, stakes};
 use mesh30k_ledger::types::{AccountId, NodeId};
 
+use crate::exit::UsageError;
 use crate::session::Session;
 
 /// The node, the account and the name of each member. A public network has none.
@@ -49,6 +55,33 @@ pub(crate) fn node_name(session: &Session, node: NodeId) -> String {
 /// Calls [`MemberNames::replace_in`] for the session's members.
 pub(crate) fn with_names(session: &Session, text: &str) -> String {
     MemberNames::of(session).replace_in(text)
+}
+
+/// Parses the text after a name's `@`, and replaces each member or key with its account.
+pub(crate) fn owners_of(session: &Session, text: &str) -> Result<OwnerList> {
+    if text == "*" {
+        return Ok(OwnerList::Any);
+    }
+    if text.split(',').count() > OWNERS_MAX {
+        return Err(UsageError(OwnerListError.to_string()).into());
+    }
+    let owners = text
+        .split(',')
+        .map(|word| session.account(word).map(Owner::Account));
+    Ok(OwnerList::Named(owners.collect::<Result<_>>()?))
+}
+
+/// Returns the nodes of `owners`.
+pub(crate) fn nodes_of(session: &Session, owners: &[Owner]) -> Result<BTreeSet<NodeId>> {
+    let client = session.client()?;
+    let mut nodes = BTreeSet::new();
+    for owner in owners {
+        let account = stakes::Owner::Account(session.account(&owner.to_string())?);
+        let node = client.call(routes::STAKE.at(&account))?.stake.node;
+        let missing = || format!("{owner} has no node; remove it from the list of owners");
+        nodes.insert(node.with_context(missing)?);
+    }
+    Ok(nodes)
 }
 
 fn replace_node(text: &str, node: NodeId, name: &str) -> String {

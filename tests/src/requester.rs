@@ -137,11 +137,17 @@ impl Requester {
         );
     }
 
-    /// Attaches an agent with `agent attach ARGUMENTS`. It stays attached until the result is
-    /// dropped.
+    /// Attaches an agent with `agent attach ARGUMENTS`. Anyone may call it, unless the arguments
+    /// say otherwise. It stays attached until the result is dropped.
     #[track_caller]
     pub fn attach(&self, name: &str, arguments: &str) -> Background {
-        let attached = self.start(name, &format!("agent attach {name} --no-trial {arguments}"));
+        let allow = if arguments.contains("--allow") {
+            ""
+        } else {
+            "--allow anyone "
+        };
+        let command = format!("agent attach {name} --no-trial {allow}{arguments}");
+        let attached = self.start(name, &command);
         attached.wait_for("is agent");
         attached
     }

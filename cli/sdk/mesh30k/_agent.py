@@ -27,23 +27,30 @@ DESCRIPTION_BYTES_MAX = 512
 Handler = TypeVar("Handler", bound=Callable[[Event], object])
 
 
+def allow_field(allow: str | Iterable[str] | None) -> dict[str, list[str]]:
+    """Returns the `allow` of a declaration. Without it, the node chooses the default."""
+    if allow is None:
+        return {}
+    return {"allow": [allow] if isinstance(allow, str) else list(allow)}
+
+
 class Agent:
     """A handler, with the terms on which it works. See `agent` for the arguments."""
 
     def __init__(
         self, name: str, function: Callable[[Call], object], *, skill: str = "run",
         price: str | float | Decimal | None = None, spend: str | float | Decimal = 0,
-        slots: int = 1, energy: str = "grid", allow: str | Iterable[str] = "anyone",
+        slots: int = 1, energy: str = "grid", allow: str | Iterable[str] | None = None,
         events_per_hour: int | None = None, action_timeout_s: float = ACTION_TIMEOUT_S,
         description: str | None = None, input_schema: dict[str, object] | None = None,
     ) -> None:
         self.name, self._function, self._slots = name, function, slots
         self._price_uftns = None if price is None else to_uftns(price)
         self._spend_uftns = to_uftns(spend)
-        self._allow = [allow] if isinstance(allow, str) else list(allow)
+        self._allow = allow_field(allow)
         self._declaration = {
             "name": name, "skill": skill, "slots": slots, "energy": energy,
-            "lease_ms": LEASE_MS, "allow": self._allow, "spend_uftns": self._spend_uftns,
+            "lease_ms": LEASE_MS, **self._allow, "spend_uftns": self._spend_uftns,
             "events_per_hour": events_per_hour,
             "description": describe(function, description), "input_schema": input_schema,
         }
@@ -97,7 +104,7 @@ class Agent:
 
     def _run_resident(self, node: Node) -> None:
         """Serves an agent that `mesh30k agent attach --resident` has attached."""
-        if self._price_uftns is not None or self._spend_uftns or self._allow != ["anyone"]:
+        if self._price_uftns is not None or self._spend_uftns or self._allow:
             print(f"{self.name}: a resident agent ignores the options of @agent;"
                   " pass --price, --spend and --allow to `mesh30k agent attach`",
                   file=sys.stderr, flush=True)
@@ -162,7 +169,7 @@ class Agent:
 def agent(
     name: str, *, skill: str = "run", price: str | float | Decimal | None = None,
     spend: str | float | Decimal = 0, slots: int = 1, energy: str = "grid",
-    allow: str | Iterable[str] = "anyone",
+    allow: str | Iterable[str] | None = None,
     events_per_hour: int | None = None, action_timeout_s: float = ACTION_TIMEOUT_S,
     description: str | None = None, input_schema: dict[str, object] | None = None,
 ) -> Callable[[Callable[[Call], object]], Agent]:
@@ -180,7 +187,8 @@ def agent(
     spend: the most FTNS that `Call.call` and `Call.run` may cost in total. On a public
         network, `allow` must then name the callers.
     slots: how many calls run at the same time.
-    allow: who may call the agent: "anyone", "owner", an account, or a list.
+    allow: who may call the agent: "anyone", "owner", an account, or a list. The default is
+        anyone in a private mesh, and the owner on a public network.
     events_per_hour: the rate limit of `Agent.event`, instead of the node's default.
     action_timeout_s: an event's action fails if it still runs this long after T. An
         `async` action is then cancelled; Python cannot stop a plain one.

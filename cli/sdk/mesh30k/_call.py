@@ -136,7 +136,7 @@ class Call:
     def call(self, agent: str, input: str, *, timeout: float | None = None) -> str:
         """Sends text to another agent or a model, and returns its answer.
 
-        `agent` is a name, `name@account`, "infer" or "review". The nested call ends
+        `agent` is a name, `name@owner,owner`, "infer" or "review". The nested call ends
         with this one, or after `timeout` seconds. The agent's owner pays.
         Raises CallFailed.
         """

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
-from ._agent import describe, wait_listed
+from ._agent import allow_field, describe, wait_listed
 from ._attempt import LEASE_MS, start_loop
 from ._event import Event
 from ._listener import ACTION_TIMEOUT_S, Listener
@@ -20,13 +20,13 @@ class Subscriber:
 
     prepare: the event handler; see `Agent.event`.
     description, input_schema: see `agent`. The docstring is that of `prepare`.
-    allow: whose events reach the agent: "anyone", "owner", an account, or a list.
+    allow: whose events reach the agent: see `agent`.
     events_per_hour: the rate limit, instead of the node's default.
     """
 
     def __init__(
         self, name: str, prepare: Callable[[Event], object], *, energy: str = "grid",
-        allow: str | Iterable[str] = "anyone", events_per_hour: int | None = None,
+        allow: str | Iterable[str] | None = None, events_per_hour: int | None = None,
         description: str | None = None, input_schema: dict[str, object] | None = None,
     ) -> None:
         self.name = name
@@ -34,7 +34,7 @@ class Subscriber:
         self._declaration = {
             "name": name, "skill": "run", "slots": 0, "price_uftns": 0, "energy": energy,
             "lease_ms": LEASE_MS, "on_event": True, "events_per_hour": events_per_hour,
-            "allow": [allow] if isinstance(allow, str) else list(allow),
+            **allow_field(allow),
             "description": describe(prepare, description), "input_schema": input_schema,
         }
 

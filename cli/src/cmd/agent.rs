@@ -4,6 +4,7 @@ mod attach;
 mod checks;
 mod definition;
 mod log;
+mod pool;
 mod runner;
 mod save;
 mod sdk;
@@ -50,8 +51,9 @@ const ATTACH_HELP: &str = "Examples:
   mesh30k agent attach browser --mcp -- npx @playwright/mcp
 
 The program runs once per task. It reads the input from stdin and writes the
-result to stdout. It is not sandboxed: it runs with your permissions, on
-input from any user of the mesh unless you restrict it with --allow.
+result to stdout. It is not sandboxed: it runs with your permissions. All
+members of a private mesh may call it, and on a public network only you,
+unless you pass --allow.
 
 With --on-event, it runs at each event's target time, with the payload on
 stdin. Exit code 0 is success. Exit code 75 states a conflict, with the last
@@ -90,6 +92,11 @@ pub(crate) enum Agent {
         #[arg(long)]
         delete_state: bool,
     },
+    /// Let several members' agents or models share a name (for an operator of a private mesh).
+    #[command(after_help = "Examples:\n  \
+        mesh30k agent pool qwen3:8b@ben,cyd\n  \
+        mesh30k agent pool qwen3:8b --remove")]
+    Pool(pool::Pool),
     /// Print the Python SDK as a single file, for use without pip.
     #[command(after_help = "Example: mesh30k agent sdk > mesh30k.py")]
     Sdk,
@@ -155,6 +162,7 @@ impl Agent {
                 Ok(Output::new(&answer)
                     .with_line(format!("{name} is detached and its state is deleted")))
             }
+            Self::Pool(pool) => pool.run(session),
             Self::Sdk => Ok(Output::text_document(&sdk::single_file())),
             Self::Run { file } => runner::run_saved(session, &file),
             Self::Reaper {

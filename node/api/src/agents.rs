@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use mesh30k_agents_core::payload::{self, PayloadError};
 use mesh30k_agents_core::{AllowList, Description, InputSchema, Tool};
 use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, NetworkKind, NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_models_core::calls::ModelInfo;
 use mesh30k_models_core::checks::{Check, Checks};
@@ -58,8 +58,12 @@ pub struct Declaration {
     #[serde(default)]
     pub timeout_ms: Option<u64>,
     pub energy: EnergySource,
-    /// Who may call the agent: at most 64 entries. The default is anyone.
-    #[serde(default)]
+    /// Who may call the agent: at most 64 entries. The default is anyone in a private mesh. On a
+    /// public network it is the owner, unless `model` is set.
+    #[serde(
+        default = "AllowList::unspecified",
+        skip_serializing_if = "AllowList::is_unspecified"
+    )]
     pub allow: AllowList,
     /// The most that the agent may spend on its own calls, in total. The default is 0, which allows
     /// only free work. On a public network, an agent that may spend cannot allow `anyone`.
@@ -83,6 +87,16 @@ pub struct Declaration {
 }
 
 impl Declaration {
+    /// Fills in the default of `allow`, if the request has left it out.
+    pub fn complete(&mut self, kind: NetworkKind) {
+        if self.allow.is_unspecified() {
+            self.allow = match self.model {
+                Some(_) => AllowList::default(),
+                None => AllowList::of_program(kind),
+            };
+        }
+    }
+
     /// Returns the most events that the agent accepts in an hour, or `None` if it does not
     /// subscribe.
     pub fn event_rate_limit(&self) -> Option<u32> {

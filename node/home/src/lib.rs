@@ -7,6 +7,7 @@
 //! - [`config`]: the settings, the layout and lock of the data directory, and the signed network
 //!   file.
 //! - [`keys`]: the node's keys, and the user's keystore.
+//! - [`named_members`]: the members that the names in the settings stand for.
 //! - [`store`]: the node's own state, in RocksDB.
 //! - [`tokens`]: the API's owner, login and spending tokens.
 //!
@@ -25,5 +26,6 @@
 
 pub mod config;
 pub mod keys;
+pub mod named_members;
 pub mod store;
 pub mod tokens;

@@ -28,7 +28,7 @@ impl Gateway {
     /// Parses the name of a virtual model.
     pub(crate) fn selection(&self, model: &str) -> Result<Selection, OpenAiError> {
         Selection::parse(
-            model,
+            &self.models().with_accounts(model),
             self.models().own_account_if_public(),
             self.scores().rows(),
         )
@@ -92,13 +92,17 @@ impl Gateway {
     /// request names its models, because the caller should then see that error.
     pub(crate) async fn candidates(
         &self,
-        selection: &Selection,
+        selection: &mut Selection,
         request: &Request,
     ) -> Result<Vec<ModelRow>, Failure> {
         let mut rows = self.models().list_unless_frozen().await?;
         if !request.caller.has_owner_rights() && selection.names().is_empty() {
             let owner_only = self.models().attached().closed_to_delegates();
             rows.retain(|row| !owner_only.contains(&row.agent));
+        }
+
+        if selection.trusts_everybody() && selection.names().is_empty() {
+            selection.set_addresses(self.models().tell_apart(&mut rows).await);
         }
 
         let quarantined = self.models().quarantined_agents();
@@ -125,9 +129,10 @@ impl Gateway {
             return self.call(&request, Fallback::Off).await;
         }
 
-        let selection = self.selection(name)?;
+        let mut selection = self.selection(name)?;
         let needs = needs_of(&request)?;
-        let models = selection.fallback_list(&self.candidates(&selection, &request).await?, needs);
+        let rows = Box::pin(self.candidates(&mut selection, &request)).await?;
+        let models = selection.fallback_list(&rows, needs);
 
         if named.is_none() && models.len() != 1 {
             return Err(ambiguous(

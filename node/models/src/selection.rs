@@ -6,12 +6,13 @@
 //! of the requester or of named accounts.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use mesh30k_api::models::{ModelKind, ModelRow};
 use mesh30k_api::scores::{Score, ScoreRow};
-use mesh30k_ledger::types::AccountId;
+use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_models_core::calls::{AUTO, Fit, RequestNeeds, agent_name_of, virtual_model};
 use mesh30k_models_core::score::{Measurement, rank};
 use mesh30k_types::agent_name::AgentName;
@@ -31,6 +32,8 @@ pub(crate) struct Selection {
     /// The trusted accounts, or `None` if all are trusted.
     owners: Option<Vec<AccountId>>,
     scores: Arc<[ScoreRow]>,
+    /// The full names of the servers whose short name has several owners.
+    addresses: BTreeMap<AgentId, String>,
 }
 
 #[derive(Debug)]
@@ -84,7 +87,7 @@ impl Selection {
             Some(owners) => {
                 let Some(owners) = items(owners, OWNERS_MAX, |owner| owner.parse().ok()) else {
                     return Err(invalid(format!(
-                        "after `@`, name 1 to {OWNERS_MAX} different accounts that you trust, \
+                        "after `@`, name 1 to {OWNERS_MAX} different members or accounts that you trust, \
                          separated by commas"
                     )));
                 };
@@ -97,6 +100,7 @@ impl Selection {
             order,
             owners,
             scores,
+            addresses: BTreeMap::new(),
         })
     }
 
@@ -107,7 +111,13 @@ impl Selection {
             order: Order::Best,
             owners,
             scores,
+            addresses: BTreeMap::new(),
         }
+    }
+
+    /// Makes each of these servers a model of its own, with this name.
+    pub(crate) fn set_addresses(&mut self, addresses: BTreeMap<AgentId, String>) {
+        self.addresses = addresses;
     }
 
     /// Returns the models that the user has named, if any.
@@ -136,7 +146,8 @@ impl Selection {
     pub(crate) fn address(&self, row: &ModelRow) -> String {
         // With its owner, the name cannot lead to another account's server.
         if self.trusts_everybody() {
-            row.model.id.clone()
+            let address = self.addresses.get(&row.agent);
+            address.unwrap_or(&row.model.id).clone()
         } else {
             format!("{}@{}", row.model.id, row.owner)
         }

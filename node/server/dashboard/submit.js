@@ -47,14 +47,31 @@ function tell(text, severity = 'wait') {
 /** Splits a command line at spaces. Single or double quotes keep an argument together. */
 const words = (line) => (line.match(/(?:"[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, '$1$2'));
 
+/**
+ * Returns the fields of an agent query for the text after its `@`.
+ * @param {string | undefined} text
+ */
+async function ownersOf(text) {
+  if (!text) return {};
+  if (text === '*') return { pool: /** @type {const} */ ('any') };
+  await loadMembers();
+  /** @param {string} word */
+  const find = (word) => members.find((member) => member.name === word || member.account === word);
+  if (!text.includes(',')) return { owner: find(text)?.account ?? text };
+  const listed = text.split(',').map((word) => {
+    const member = find(word);
+    if (!member) throw new Error(`No member is named ${word}.`);
+    return member.node;
+  });
+  return { pool: { listed } };
+}
+
 /** @returns {Promise<Posted<'/v1/tasks'>>} */
 async function spec() {
   const { kind, agent, wasm, args, text, file, limit } = form.elements;
   const [input, module] = [file.files[0], wasm.files[0]];
-  const [name, host] = agent.value.trim().split('@');
-  if (host) await loadMembers();
-  const owner = members.find((member) => member.name === host)?.account ?? host;
-  const program = kind.value === 'agent' ? { agent: { name, owner } }
+  const [name, owners] = agent.value.trim().split('@');
+  const program = kind.value === 'agent' ? { agent: { name, ...await ownersOf(owners) } }
     : { wasm: { module: await upload(module), args: [module.name.replace(/\.wasm$/, ''), ...words(args.value)] } };
   const parts = [{ name: input?.name ?? '', stdin: await upload(input ?? new Blob([text.value])) }];
   const options = limit.disabled ? {} : { max_cost_uftns: Math.round(limit.valueAsNumber * 1e6) };

@@ -50,8 +50,9 @@ pub(super) fn routes() -> Routes {
 
 async fn attach(
     State(state): State<ApiState>,
-    Body(declared): Body<Declaration>,
+    Body(mut declared): Body<Declaration>,
 ) -> Answer<AttachAnswer> {
+    declared.complete(state.ledger().reader().genesis().kind());
     let member = state.member()?;
     let service = &member.attach_service;
     let name = declared.name;
@@ -73,8 +74,11 @@ async fn attach(
 
 async fn attach_group(
     State(state): State<ApiState>,
-    Body(group): Body<GroupDeclaration>,
+    Body(mut group): Body<GroupDeclaration>,
 ) -> Answer<GroupAnswer> {
+    for declared in &mut group.agents {
+        declared.complete(state.ledger().reader().genesis().kind());
+    }
     let member = state.member()?;
     let service = &member.attach_service;
     let names: Vec<AgentName> = group.agents.iter().map(|declared| declared.name).collect();

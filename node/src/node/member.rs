@@ -17,6 +17,7 @@ use mesh30k_home::config::Config;
 use mesh30k_home::config::datadir::DataDir;
 use mesh30k_home::keys::host_keys::ActiveHostKey;
 use mesh30k_home::keys::identity::NodeIdentity;
+use mesh30k_home::named_members::NamedMembers;
 use mesh30k_home::store::Store;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_membership::duties::{self, DutyHandle, DutyParts};
@@ -152,6 +153,8 @@ pub(super) async fn start_member(
         environments,
         caches,
         native_settings: config.native.clone(),
+        named_members: NamedMembers::open(data.path(), config.native.member_names())?,
+        model_files: OnceLock::new(),
         resources,
         attached: attached.clone(),
         tokens: api.tokens,

@@ -105,6 +105,9 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
         Box::pin(services.trim_caches())
     });
 
+    let named = Arc::clone(&services);
+    spawn("named-members", async move { named.follow_names().await });
+
     // The executor runs work, the host takes orders for it, and the verifier checks receipts.
     let (dialing, dialing_jobs) = mpsc::channel(DIALING_BACKLOG);
     let executor = Arc::new(Executor::new(

@@ -64,7 +64,9 @@ pub mod engine {
     pub use crate::executor::{Access, AgentAccess, Executor, JobTable, ListedJob, NewJob};
     pub use crate::host::Host;
     pub use crate::payment::submit;
-    pub use crate::requester::{AGENT_RATE_FACTOR, Context, FreeAnswer, FreeWork, Narrowed};
+    pub use crate::requester::{
+        AGENT_RATE_FACTOR, Context, FreeAnswer, FreeWork, ModelFiles, Namesake, Narrowed, Wanted,
+    };
     pub use crate::running::Running;
 }
 

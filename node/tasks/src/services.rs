@@ -1,7 +1,7 @@
 //! The parts of the node that both sides of a task use.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mesh30k_agents::Attached;
@@ -11,6 +11,7 @@ use mesh30k_chain::LedgerHandle;
 use mesh30k_home::config::{NativeSettings, TaskSettings};
 use mesh30k_home::keys::host_keys::ActiveHostKey;
 use mesh30k_home::keys::identity::NodeIdentity;
+use mesh30k_home::named_members::NamedMembers;
 use mesh30k_home::store::Store;
 use mesh30k_home::tokens::Tokens;
 use mesh30k_ledger::features::carbon::{Footprint, Intensity, IntensitySource, Location};
@@ -35,11 +36,13 @@ use mesh30k_types::failure::Failure;
 use tokio_util::sync::CancellationToken;
 
 use crate::gate::spawn_blocking;
+use crate::requester::ModelFiles;
 use crate::running::RunningParts;
 
 /// A spending token is charged this much in advance for transaction fees.
 const FEE_RESERVE: Uftns = Uftns(10_000);
 const TRIM_CACHES_EVERY: Duration = Duration::from_secs(30);
+const BIND_NAMES_EVERY: Duration = Duration::from_secs(1);
 
 /// The dependencies of the task service.
 pub struct Services {
@@ -62,6 +65,10 @@ pub struct Services {
     pub caches: Caches,
     /// Whose native jobs the owner allows, and what they may do.
     pub native_settings: NativeSettings,
+    /// The members that the names in `native_settings` stand for.
+    pub named_members: NamedMembers,
+    /// The model service sets this when it starts.
+    pub model_files: OnceLock<Weak<dyn ModelFiles>>,
     /// Decides how much of this machine other nodes' jobs may use.
     pub resources: Monitor,
     pub attached: Attached,
@@ -117,6 +124,35 @@ impl Services {
             Uftns(max_cost.0.saturating_add(FEE_RESERVE.0))
         } else {
             max_cost
+        }
+    }
+
+    /// Binds the names in the settings that are still free to the permanent members that have them.
+    pub(crate) fn bind_names(&self) -> Result<(), Failure> {
+        if self.named_members.is_complete() {
+            return Ok(());
+        }
+        let mut members = self.ledger.reader().read(|state| query::members(state))?;
+        members.retain(|member| !member.is_temporary && !member.is_leaving);
+        let accounts = members
+            .into_iter()
+            .map(|it| (it.name, it.account))
+            .collect();
+        let bound = self.named_members.bind(&accounts);
+        bound.map_err(|error| Failure::internal(error.to_string()))
+    }
+
+    /// Binds each name as soon as a member has it, even if that member never sends a job.
+    pub(crate) async fn follow_names(&self) {
+        while !self.shutdown.is_cancelled() {
+            if let Err(error) = self.bind_names() {
+                tracing::warn!(rate_limited = true, %error, "cannot save whom native.allow names");
+            }
+            if self.named_members.is_complete() {
+                return;
+            }
+            let pause = shared_tick::sleep(BIND_NAMES_EVERY);
+            self.shutdown.run_until_cancelled(pause).await;
         }
     }
 

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::Hash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -113,6 +114,16 @@ impl HostDir {
             }
         }
         Ok(())
+    }
+}
+
+impl DirName {
+    /// Returns a name that starts like this one, and that differs for each `holder`.
+    #[must_use]
+    pub fn of_holder(&self, holder: Hash) -> Self {
+        let parts = [holder.as_bytes().as_slice(), self.0.as_bytes()];
+        let digits = Hash::derive("mesh30k cache name v1", &parts).to_string();
+        Self(format!("{:.47}.{digits:.16}", self.0))
     }
 }
 

@@ -341,7 +341,7 @@ def main():
     for count, host in enumerate(hosts, 1):
         host.attach("pool", stand_in("--model", "pool", "--rate", POOL_RATE, "--slots", POOL_SLOTS), requester, count)
         if count != 2:
-            rates[count] = asyncio.run(throughput(paths["private mesh"], "pool", 20 * count * POOL_SLOTS))
+            rates[count] = asyncio.run(throughput(paths["private mesh"], "pool@*", 20 * count * POOL_SLOTS))
     tell(f"Throughput of {POOL_CLIENTS} clients on a private mesh; each server has {POOL_SLOTS} slots at {POOL_RATE} tokens/s")
     tell(f"  one server {rates[1]:.0f} tokens/s, three servers {rates[3]:.0f} tokens/s: {rates[3] / rates[1]:.2f} times (goal: 2.7)")
     return report

@@ -154,6 +154,7 @@ impl Subscriber {
             "attach",
             name.as_str(),
             "--on-event",
+            "--allow=anyone",
             "--",
             "sh",
             "-c",

@@ -201,7 +201,7 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
 fn trade(buyer: &Person, seller: &Person) {
     let agent = seller.shell.paste(
         "agent",
-        "exec mesh30k agent attach shout --no-trial -- tr a-z A-Z",
+        "exec mesh30k agent attach shout --allow anyone --no-trial -- tr a-z A-Z",
     );
     agent.wait_for("is agent");
     wait_until("the buyer finds the agent", TIMEOUT, || {

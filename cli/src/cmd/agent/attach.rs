@@ -96,13 +96,9 @@ pub(crate) struct Attach {
     #[arg(long)]
     manual: bool,
     /// Who may call the agent: anyone, owner, a member or an account. Repeat the option for several
-    /// accounts. This node's own account is always allowed. With --mcp, the default is owner.
-    #[arg(
-        long,
-        value_name = "WHO",
-        default_value = "anyone",
-        default_value_if("mcp", "true", "owner")
-    )]
+    /// accounts. This node's own account is always allowed
+    /// [default: anyone; owner with --mcp, and for a program on a public network]
+    #[arg(long, value_name = "WHO")]
     allow: Vec<String>,
     /// Block answers that fail this output check: secrets, pii, max_bytes=N, schema=FILE,
     /// regex=PATTERN or agent=NAME. Repeat the option for several checks. It turns streaming off.
@@ -121,7 +117,7 @@ pub(crate) struct Attach {
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     price: Option<Uftns>,
     /// Total spending limit for the calls that the program makes to other agents. On a public
-    /// network, it needs --allow [default: 0, only free work]
+    /// network, not with --allow anyone [default: 0, only free work]
     #[arg(long, value_name = "FTNS", conflicts_with_all = ["model", "person"], help_heading = "Payment")]
     spend: Option<Uftns>,
     /// Maximum number of concurrent tasks
@@ -226,7 +222,7 @@ impl Attach {
             api_key_file: self.api_key_file.clone(),
             context: self.context,
             person: self.person.is_some(),
-            allow: Some(parse_allow(session, &self.allow)?),
+            allow: Some(parse_allow(session, &self.allow)?).filter(|given| !given.is_empty()),
             block: self.block.clone(),
             flag: self.flag.clone(),
             skill: self.skill,

@@ -70,7 +70,8 @@ pub(super) struct Definition {
     pub(super) context: Option<u32>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) person: bool,
-    /// The default is the owner for an MCP server, and anyone otherwise.
+    /// The default is the owner for an MCP server and for a program on a public network, and anyone
+    /// otherwise.
     pub(super) allow: Option<Vec<Allowed>>,
     /// Output checks, as for `--block` and `--flag`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -85,6 +86,9 @@ pub(super) struct Definition {
     pub(super) slots: Option<u16>,
     pub(super) timeout_s: u64,
     pub(super) energy: EnergySource,
+    /// The program inherits none of the node's variables.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) clear_environment: bool,
     /// Variables that the program gets in addition to those that it inherits. For a model, this may
     /// hold the API key.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -117,6 +121,7 @@ impl Default for Definition {
             slots: None,
             timeout_s: TIMEOUT_S,
             energy: EnergySource::Grid,
+            clear_environment: false,
             environment: BTreeMap::new(),
         }
     }
@@ -214,7 +219,7 @@ impl Definition {
     }
 
     /// Returns the text of the agent's file. It pins the program's path, working directory and
-    /// `PATH`, and a model server's API key, because the node may start in another environment.
+    /// variables, and a model server's API key, because the node may start in another environment.
     pub(super) fn to_file_text(&self) -> Result<String> {
         let mut saved = self.clone();
         if let Some(path) = saved.command.first_mut() {
@@ -225,11 +230,8 @@ impl Definition {
                 .to_owned();
             saved.directory =
                 Some(std::env::current_dir().context("cannot read the working directory")?);
-            saved.environment.extend(
-                std::env::var("PATH")
-                    .ok()
-                    .map(|folders| ("PATH".to_owned(), folders)),
-            );
+            saved.clear_environment = true;
+            saved.environment = Program::inherited_variables(std::env::vars_os())?;
         }
 
         if let Some(file) = &mut saved.api_key_file {
@@ -243,7 +245,7 @@ impl Definition {
             let bytes = text.len();
             bail!(UsageError(format!(
                 "the definition has {bytes} bytes; the limit is {DEFINITION_BYTES_MAX}; move the \
-                 command into a script"
+                 command into a script, or leave out large variables with `env -u NAME`"
             )));
         }
         Ok(text)
@@ -259,11 +261,12 @@ impl Definition {
         }
     }
 
-    fn allow_list(&self) -> AllowList {
+    fn allow_list(&self, kind: NetworkKind) -> AllowList {
         match &self.allow {
             Some(callers) => AllowList(callers.clone()),
             None if self.mcp => AllowList::only_owner(),
-            None => AllowList::default(),
+            None if self.model.is_some() || self.person => AllowList::default(),
+            None => AllowList::of_program(kind),
         }
     }
 
@@ -277,7 +280,12 @@ impl Definition {
             .split_first()
             .map(|(path, arguments)| Program::find(path, arguments))
             .transpose()?;
-        Ok(found.map(|program| program.with_environment(self.environment.clone())))
+        let program = found.map(|program| program.with_environment(self.environment.clone()));
+        Ok(if self.clear_environment {
+            program.map(Program::without_inherited_variables)
+        } else {
+            program
+        })
     }
 
     /// Returns whether several processes of the program can run at once, each for one call.
@@ -419,7 +427,7 @@ impl Definition {
             lease_ms: LEASE_MS,
             timeout_ms: (!self.resident).then_some(self.timeout_s.saturating_mul(1_000)),
             energy: self.energy,
-            allow: self.allow_list(),
+            allow: self.allow_list(kind),
             checks: super::checks::parse(&self.block, &self.flag)?,
             spend_uftns: spend.unwrap_or_default(),
             model,
@@ -428,9 +436,10 @@ impl Definition {
     }
 }
 
-/// Returns who may call the agent that is saved in `file`.
+/// Returns who may call the agent that is saved in `file`. Without a list, it assumes the wider
+/// default, that of a private mesh.
 pub(in crate::cmd) fn saved_allow_list(file: &Path) -> Result<AllowList> {
-    Ok(Definition::read(file)?.allow_list())
+    Ok(Definition::read(file)?.allow_list(NetworkKind::Private))
 }
 
 /// Lets only the owner call the agent that is saved in `file`. Keeps its comments and layout.
@@ -532,6 +541,23 @@ mod tests {
             .declaration("a".parse().unwrap(), NetworkKind::Private, None)
             .unwrap();
         assert_eq!(declared.allow.0, [Allowed::Owner]);
+    }
+
+    #[test]
+    fn program_starts_as_private_on_a_public_network() {
+        let is_open = |text: &str| {
+            let definition = Definition::parse(text).unwrap();
+            [NetworkKind::Private, NetworkKind::Public]
+                .map(|kind| definition.allow_list(kind).allows_anyone())
+        };
+        assert_eq!(is_open("command = ['cat']"), [true, false]);
+        for text in [
+            "command = ['cat']\nallow = ['anyone']",
+            "model = 'm'",
+            "person = true",
+        ] {
+            assert_eq!(is_open(text), [true, true], "{text}");
+        }
     }
 
     #[test]

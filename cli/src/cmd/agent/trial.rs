@@ -74,6 +74,11 @@ pub(super) fn introduce(
         "  allow    {}",
         with_names(session, &row.allow.to_string())
     ));
+    if definition.allow.is_none() && !definition.mcp && !row.allow.allows_anyone() {
+        announce(
+            "           to let others call it, add --allow ACCOUNT or --allow anyone".to_owned(),
+        );
+    }
     if definition.resident && definition.price.is_none() && row.price_uftns.is_zero() {
         announce(
             "  note     --price and --allow apply, not the values in the program's @agent(...)"

@@ -6,6 +6,7 @@ use mesh30k_ledger::types::TimeMs;
 use mesh30k_terminal::{count, from_now, or_dash};
 use serde_json::Value;
 
+use crate::member_names::with_names;
 use crate::render::Output;
 use crate::session::Session;
 
@@ -163,7 +164,7 @@ fn label(session: &Session, partner: &Partner) -> String {
             name,
             host: Some(host),
         } => format!("{} on {}", name.name, session.node_label(*host)),
-        _ => partner.to_string(),
+        _ => with_names(session, &partner.to_string()),
     }
 }
 

@@ -6,7 +6,12 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use mesh30k_home::config::{Layers, NativeSettings, Origin, datadir, explain, with_setting};
+use mesh30k_api::routes;
+use mesh30k_client::ApiClient;
+use mesh30k_home::config::{
+    Config, Layers, NativeSettings, Origin, datadir, explain, with_setting,
+};
+use mesh30k_home::named_members::{Accounts, NamedMembers};
 use mesh30k_ledger::types::{AccountId, NetworkKind};
 use mesh30k_platform::files::{Access, AtomicFile};
 use mesh30k_terminal::read_text;
@@ -92,6 +97,10 @@ fn set(file: &Path, key: &str, value: &str) -> Result<Output> {
     }
 
     overwrite(file, &text).with_context(|| format!("writing {}", file.display()))?;
+    if key == NATIVE_ALLOW {
+        let names = config.native.member_names();
+        NamedMembers::set(&config.node.data_dir, &names, &current_members(&config))?;
+    }
 
     if let Origin::Variable(variable) = origin {
         note(format_args!(
@@ -116,6 +125,24 @@ fn set(file: &Path, key: &str, value: &str) -> Result<Output> {
         "set {key} to {value} in {}{effect}",
         file.display()
     )))
+}
+
+/// Returns the permanent members, or none unless the node runs and answers. It then looks the names
+/// up when it starts.
+fn current_members(config: &Config) -> Accounts {
+    if config.native.member_names().is_empty() || datadir::holder(&config.node.data_dir).is_none() {
+        return Accounts::new();
+    }
+    let client = ApiClient::new(&format!("http://{}", config.api.listen));
+    let mut members = client
+        .call(routes::MEMBERS)
+        .map(|list| list.members)
+        .unwrap_or_default();
+    members.retain(|member| !member.is_temporary && !member.is_leaving);
+    members
+        .into_iter()
+        .map(|it| (it.name, it.account))
+        .collect()
 }
 
 /// Replaces a file's content atomically. The file keeps its permissions, and a link keeps its

@@ -20,7 +20,7 @@ use mesh30k_client::models::ChatAnswer;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_models::RequestBody;
-use mesh30k_models_core::calls::{ModelAddress, Owners, is_virtual, virtual_model};
+use mesh30k_models_core::calls::{ModelAddress, is_virtual, virtual_model};
 use mesh30k_tasks_core::spec::Prefer;
 use mesh30k_types::failure::FailureCode;
 use serde_json::{Value, json};
@@ -177,14 +177,7 @@ impl Pool {
     /// On a public network, anybody can serve a model under any name. So there, a name without an
     /// account stands only for this node's own model, or on a test network for an operator's.
     pub(crate) fn resolve(&self, model: &str) -> Result<String> {
-        let names_owner = matches!(
-            model.parse(),
-            Ok(ModelAddress {
-                owners: Owners::Only(_),
-                ..
-            })
-        );
-        if self.status.kind.is_membership_closed() || names_owner {
+        if self.status.kind.is_membership_closed() || ModelAddress::names_owners(model) {
             return Ok(model.to_owned());
         }
         if is_virtual(model) {

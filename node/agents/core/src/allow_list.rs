@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use mesh30k_ledger::types::{AccountId, AddressError};
+use mesh30k_ledger::types::{AccountId, AddressError, NetworkKind};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +21,10 @@ pub enum Allowed {
     /// The owner of the agent's node, but not the node's tokens, logins, agents and jobs.
     Owner,
     Account(AccountId),
+    /// Stands for a list that a request has left out, until the node fills in the default. No text
+    /// parses to it.
+    #[schemars(skip)]
+    Unspecified,
 }
 
 /// The text is not a valid [`Allowed`].
@@ -31,6 +35,24 @@ pub struct AllowedError(AddressError);
 impl AllowList {
     pub fn only_owner() -> Self {
         Self(vec![Allowed::Owner])
+    }
+
+    /// Returns the default for a program, which runs unsandboxed: all members of a private mesh, but
+    /// no strangers.
+    pub fn of_program(kind: NetworkKind) -> Self {
+        if kind.is_membership_closed() {
+            Self::default()
+        } else {
+            Self::only_owner()
+        }
+    }
+
+    pub fn unspecified() -> Self {
+        Self(vec![Allowed::Unspecified])
+    }
+
+    pub fn is_unspecified(&self) -> bool {
+        self.0 == [Allowed::Unspecified]
     }
 
     /// Returns whether anyone other than the owner may call the agent. The owner's tokens and
@@ -106,7 +128,7 @@ impl fmt::Display for Allowed {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Anyone => formatter.write_str("anyone"),
-            Self::Owner => formatter.write_str("owner"),
+            Self::Owner | Self::Unspecified => formatter.write_str("owner"),
             Self::Account(account) => write!(formatter, "{account}"),
         }
     }

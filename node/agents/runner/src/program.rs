@@ -2,6 +2,7 @@
 //! stdout.
 
 use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Write as _};
 use std::num::NonZeroU8;
@@ -58,12 +59,25 @@ const EVENT_ID_VARIABLE: &str = "MESH30K_EVENT_ID";
 /// the Unix epoch.
 const EVENT_AT_VARIABLE: &str = "MESH30K_EVENT_AT_US";
 
+/// Environment variable with the address of the node that runs a saved agent.
+const API_VARIABLE: &str = "MESH30K_API";
+/// The variables that a program never inherits.
+const WITHHELD_VARIABLES: [&str; 6] = [
+    PASSPHRASE_VARIABLE,
+    MCP_TOKEN_VARIABLE,
+    API_TOKEN_VARIABLE,
+    SOCKET_VARIABLE,
+    API_KEY_VARIABLE,
+    CONTEXT_VARIABLE,
+];
+
 /// An agent's program, with the arguments and the environment with which it starts.
 #[derive(Clone)]
 pub struct Program {
     pub(super) path: String,
     arguments: Vec<String>,
     environment: BTreeMap<String, String>,
+    inherits_variables: bool,
     /// The executable of the reaper. Unit tests run a program without one.
     reaper: Option<PathBuf>,
     /// If set, each run has its own working directory, with links to the entries of this one.
@@ -224,6 +238,12 @@ pub fn last_line(output: &[u8]) -> Option<String> {
         .map(one_line)
 }
 
+/// Returns whether a program must not inherit a variable. A token could be in one of any name.
+fn is_withheld(name: &OsStr, value: &OsStr) -> bool {
+    WITHHELD_VARIABLES.iter().any(|withheld| name == *withheld)
+        || contains_token(&value.to_string_lossy())
+}
+
 /// Hashes a file's size and its first [`FINGERPRINT_BYTES_MAX`] bytes.
 fn hash_file(path: &Path) -> Result<Hash> {
     let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -240,6 +260,7 @@ impl Program {
             path: path.to_owned(),
             arguments: arguments.to_vec(),
             environment: BTreeMap::new(),
+            inherits_variables: true,
             reaper: Some(own_executable()?),
             mirrored: None,
         })
@@ -271,6 +292,38 @@ impl Program {
             environment,
             ..self
         }
+    }
+
+    /// Lets the program inherit only the node's address.
+    pub fn without_inherited_variables(self) -> Self {
+        Self {
+            inherits_variables: false,
+            ..self
+        }
+    }
+
+    /// Returns those of `variables` that a program would inherit, without the node's address.
+    ///
+    /// # Errors
+    /// Fails if one of them is not UTF-8.
+    pub fn inherited_variables(
+        variables: impl Iterator<Item = (OsString, OsString)>,
+    ) -> Result<BTreeMap<String, String>, UsageError> {
+        let mut inherited = BTreeMap::new();
+        for (name, value) in variables {
+            if name == API_VARIABLE || is_withheld(&name, &value) {
+                continue;
+            }
+            let Some((text_name, text)) = name.to_str().zip(value.to_str()) else {
+                return Err(UsageError(format!(
+                    "cannot save the variable {0}, because it is not valid UTF-8; change it, or \
+                     leave it out with `env -u {0}`",
+                    name.display()
+                )));
+            };
+            inherited.insert(text_name.to_owned(), text.to_owned());
+        }
+        Ok(inherited)
     }
 
     /// Gives each run its own working directory that mirrors `home`, so that concurrent runs share
@@ -327,22 +380,12 @@ impl Program {
             command.arg("--").arg(&self.path);
         }
 
-        command
-            .args(&self.arguments)
-            .env_remove(PASSPHRASE_VARIABLE)
-            .env_remove(MCP_TOKEN_VARIABLE)
-            .process_group(0);
-        command
-            .env_remove(API_TOKEN_VARIABLE)
-            .env_remove(SOCKET_VARIABLE)
-            .env_remove(API_KEY_VARIABLE);
-        command.env_remove(CONTEXT_VARIABLE);
-
-        // A token could be in a variable of any name.
-        for (name, _) in
-            env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy()))
-        {
-            command.env_remove(name);
+        command.args(&self.arguments).process_group(0);
+        for (name, value) in env::vars_os() {
+            let is_inherited = self.inherits_variables || name == API_VARIABLE;
+            if !is_inherited || is_withheld(&name, &value) {
+                command.env_remove(name);
+            }
         }
 
         die_with_parent(command.envs(&self.environment));

@@ -14,7 +14,7 @@ use std::str::FromStr;
 use mesh30k_consensus::storage::RocksMemory;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
-use mesh30k_ledger::types::{AccountId, AgentClass, MemberName, TimeMs, Zone};
+use mesh30k_ledger::types::{AgentClass, MemberName, TimeMs, Zone};
 use mesh30k_runtime::disk::DiskLimits;
 use mesh30k_runtime::telemetry::LogSettings;
 use serde::{Deserialize, Serialize};
@@ -360,15 +360,10 @@ impl NativeSettings {
     /// How a flag or a variable spells an empty `allow`.
     pub const NONE: &'static str = "none";
 
-    /// Returns whether `allow` covers another node's account. `member` is that node's name in a
-    /// private mesh.
-    pub fn allows(&self, account: &AccountId, member: Option<&MemberName>) -> bool {
-        self.allow
-            .iter()
-            .any(|entry| match entry.parse::<AccountId>() {
-                Ok(allowed) => allowed == *account,
-                Err(_) => member.is_some_and(|name| entry == Self::ALL || entry == name.as_str()),
-            })
+    /// Returns the members' names in `allow`.
+    pub fn member_names(&self) -> Vec<MemberName> {
+        let entries = self.allow.iter().filter(|entry| *entry != Self::ALL);
+        entries.filter_map(|entry| entry.parse().ok()).collect()
     }
 }
 

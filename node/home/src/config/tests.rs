@@ -337,19 +337,9 @@ fn reads_files_with_bom_and_crlf() {
 }
 
 #[test]
-fn native_consent_by_name_applies_only_to_members() {
-    let account = mesh30k_ledger::types::AccountId([1; 20]);
-    let name = "ana".parse().unwrap();
-    let allows = |list: &str| {
-        let native = Layers::new()
-            .flag("--native-jobs", "native.allow", list)
-            .unwrap()
-            .finish()
-            .unwrap()
-            .native;
-        [Some(&name), None].map(|member| native.allows(&account, member))
-    };
-    assert_eq!(["none", "bo"].map(allows), [[false, false]; 2]);
-    assert_eq!(["all", "bo,ana"].map(allows), [[true, false]; 2]);
-    assert_eq!(allows(&account.to_string()), [true, true]);
+fn only_names_in_the_native_consent_need_a_member() {
+    let list = format!("all,ana,{}", mesh30k_ledger::types::AccountId([1; 20]));
+    let layers = Layers::new().flag("--native-jobs", "native.allow", &list);
+    let names = layers.unwrap().finish().unwrap().native.member_names();
+    assert_eq!(names, ["ana".parse().unwrap()]);
 }

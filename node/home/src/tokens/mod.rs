@@ -25,6 +25,7 @@ use mesh30k_platform::process::own_uid;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::caller::Caller;
+use mesh30k_types::host_dir::DirName;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,10 @@ struct Spender {
     /// The hash of the secret that has replaced the first one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     rotated: Option<Hash>,
+    /// Whether the names of the token's caches include its id. The tokens of 0.1.0 keep the caches
+    /// that they have under their names.
+    #[serde(default)]
+    has_caches_by_id: bool,
     /// The epoch in which the store has all of the token's spending. Version 0.1 did not save it.
     #[serde(default)]
     epoch: Option<Epoch>,
@@ -74,6 +79,7 @@ impl Spender {
         Self {
             grant,
             rotated: None,
+            has_caches_by_id: grant.name.member().is_none(),
             epoch: Some(epoch),
             spending,
         }
@@ -394,6 +400,15 @@ impl Tokens {
         Some(JobRights {
             storage_bytes: row.jobs?.storage_bytes.or(default_bytes),
         })
+    }
+
+    /// Returns the name under which hosts keep a token's cache. They know a token only by its name,
+    /// which a later token can have too.
+    pub fn cache_name(&self, id: TokenId, name: &DirName) -> DirName {
+        match self.spenders.lock().get(&id) {
+            Some(spender) if spender.has_caches_by_id => name.of_holder(id),
+            _ => name.clone(),
+        }
     }
 
     /// Returns the ids of all spending tokens.

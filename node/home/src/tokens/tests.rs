@@ -165,6 +165,29 @@ fn limit_survives_restart_and_secret_is_not_stored() {
 }
 
 #[test]
+fn later_token_with_a_name_has_other_caches() {
+    let disk = Disk::new();
+    let request = TokenRequest {
+        name: "bob".parse().unwrap(),
+        limit_uftns: Uftns::ZERO,
+        jobs: None,
+        model_calls: CallSettings::default(),
+    };
+    let cache = DirName::try_from("c".repeat(64)).unwrap();
+
+    let first = id_of(&disk.open().create(request).unwrap());
+    let earlier = disk.open().cache_name(first, &cache);
+    assert!(DirName::try_from(earlier.to_string()).is_ok());
+    disk.open().rotate(request.name).unwrap();
+    assert_eq!(disk.open().cache_name(first, &cache), earlier);
+
+    disk.open().revoke(request.name).unwrap();
+    let second = id_of(&disk.open().create(request).unwrap());
+    let later = disk.open().cache_name(second, &cache);
+    assert!(later != earlier && later != cache);
+}
+
+#[test]
 fn change_excludes_other_changes_but_not_lookups() {
     let disk = Disk::new();
     let tokens = disk.open();

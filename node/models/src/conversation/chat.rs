@@ -9,6 +9,7 @@ use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_models_core::calls::{ModelAddress, is_virtual};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::caller::Caller;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::budget::Budget;
 use super::error::ConversationError;
@@ -64,9 +65,14 @@ impl Chat {
     pub async fn set_partners(
         &self,
         name: AgentName,
-        partners: Vec<Partner>,
+        mut partners: Vec<Partner>,
     ) -> Result<ConversationRow, ConversationError> {
         check_partners(&partners)?;
+        for partner in &mut partners {
+            if let Partner::Model { name } = partner {
+                *name = self.lasting_name(name);
+            }
+        }
         for partner in &partners {
             if let Partner::Model { name } = partner
                 && !is_virtual(name)
@@ -151,12 +157,14 @@ impl Chat {
         Ok(budgets)
     }
 
+    /// Returns a model's name with accounts in place of members, because a later member can take a
+    /// name.
+    pub(super) fn lasting_name(&self, model: &str) -> String {
+        self.gateway.models().with_accounts(model)
+    }
+
     async fn check_chat_model(&self, name: &str) -> Result<(), ConversationError> {
-        let rows = self
-            .gateway
-            .servers_of(name)
-            .await
-            .map_err(ConversationError::Lookup)?;
+        let rows = self.gateway.servers_of(name).await.map_err(lookup_error)?;
         let advice = "see `mesh30k model list`";
         if rows.is_empty() {
             return Err(ConversationError::NotFound(format!(
@@ -176,11 +184,7 @@ impl Chat {
         let Partner::Model { name } = partner else {
             return Ok(None);
         };
-        let mut rows = self
-            .gateway
-            .servers_of(name)
-            .await
-            .map_err(ConversationError::Lookup)?;
+        let mut rows = self.gateway.servers_of(name).await.map_err(lookup_error)?;
 
         if is_virtual(name) {
             // Such a model never answers, so its small context must not limit the conversation.
@@ -208,6 +212,13 @@ impl Chat {
             locked.accept(changes).await?;
         }
         Ok(locked.state().row())
+    }
+}
+
+fn lookup_error(failure: Failure) -> ConversationError {
+    match failure.code {
+        FailureCode::Invalid => ConversationError::Invalid(failure.to_string()),
+        _ => ConversationError::Lookup(failure),
     }
 }
 

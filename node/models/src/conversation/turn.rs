@@ -88,7 +88,8 @@ impl Chat {
 
         let partners = options
             .model
-            .clone()
+            .as_deref()
+            .map(|model| self.lasting_name(model))
             .map(|name| vec![Partner::Model { name }]);
         if let Some(partners) = &partners {
             check_partners(partners)?;

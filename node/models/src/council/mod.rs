@@ -104,8 +104,8 @@ impl Gateway {
     /// Chooses the models for a request to `council`.
     pub(crate) async fn convene(&self, request: Request) -> Result<Meeting, OpenAiError> {
         let prompt = Prompt::new(request)?;
-        let selection = self.selection(&prompt.request().model()?)?;
-        let rows = self.candidates(&selection, prompt.request()).await?;
+        let mut selection = self.selection(&prompt.request().model()?)?;
+        let rows = Box::pin(self.candidates(&mut selection, prompt.request())).await?;
         let seats = Seats::choose(&selection, &rows, prompt.needs(), prompt.mode())?;
         tracing::debug!(
             models = ?seats.models,

@@ -170,10 +170,15 @@ impl Gateway {
     }
 
     async fn model_objects(&self) -> BTreeMap<String, Value> {
-        let rows = self.models.list().await;
+        let mut rows = self.models.list().await;
+        let addresses = self.models.tell_apart(&mut rows).await;
         let mut servers = BTreeMap::<&str, Vec<&ModelInfo>>::new();
         for row in &rows {
             servers.entry(&row.model.id).or_default().push(&row.model);
+            // A client that offers only the listed names must be able to choose an owner.
+            if let Some(address) = addresses.get(&row.agent) {
+                servers.insert(address, vec![&row.model]);
+            }
         }
         if rows.iter().any(|row| row.model.may_chat()) {
             servers.extend([(AUTO, Vec::new()), (COUNCIL, Vec::new())]);

@@ -1,5 +1,6 @@
 //! Signing and verifying approvals.
 
+use mesh30k_ledger::features::members::MemberRecord;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{SecretKey, verify};
 use mesh30k_ledger::types::{Hash, SpanMs, TimeMs, Uftns};
@@ -178,6 +179,50 @@ pub(super) fn check<'a>(
     Ok(approval)
 }
 
+/// Refuses a plan that names a member who has joined since the approval. The owner has approved the
+/// member that had the name then.
+pub(super) fn check_members(
+    program: &Program,
+    members: &[MemberRecord],
+    approval: &Approval,
+) -> Result<(), PlanError> {
+    let named = named_owners(program);
+    let newcomer = members
+        .iter()
+        .find(|member| member.joined > approval.signed_at && named.contains(&member.name.as_str()));
+    let Some(MemberRecord { name, .. }) = newcomer else {
+        return Ok(());
+    };
+    let id = approval.plan.short();
+    Err(PlanError::Forbidden(format!(
+        "plan {id} names the member {name}, which has joined since the approval; review it with \
+         `mesh30k plan approve {id}`"
+    )))
+}
+
+/// Returns the words after the `@` of the agents and models that a plan calls.
+fn named_owners(program: &Program) -> Vec<&str> {
+    let mut addresses = Vec::new();
+    for step in program.all_steps() {
+        for parameter in ["agent", "model", "to"] {
+            match step.constant(parameter) {
+                Some(Value::List(values)) => addresses.extend(values.iter()),
+                value => addresses.extend(value),
+            }
+        }
+    }
+
+    let mut owners = Vec::new();
+    for address in addresses {
+        if let Value::Text(text) = address
+            && let Some((_, list)) = text.rsplit_once('@')
+        {
+            owners.extend(list.split(','));
+        }
+    }
+    owners
+}
+
 fn message(plan: Hash, budget: Uftns, signed_at: TimeMs, expires: TimeMs) -> Hash {
     let terms = [budget.0, signed_at.0, expires.0].map(u64::to_le_bytes);
     Hash::derive("mesh30k plan approval v1", &[&plan.0, terms.as_flattened()])
@@ -202,6 +247,16 @@ mod tests {
             memory_mib(r#"a = wasm.run(program="builtin:toolbox", memory=3GiB)"#),
             3_072
         );
+    }
+
+    #[test]
+    fn owners_are_found_in_the_addresses_of_agents_and_models() {
+        let source = r#"
+a = agent.ask(agent="summary@ben,cyd", input="eve@dan")
+b = model.ask(model="qwen@ana", prompt=a)
+"#;
+        let program = compile(source, &Catalog::offline()).unwrap();
+        assert_eq!(named_owners(&program), ["ben", "cyd", "ana"]);
     }
 
     #[test]

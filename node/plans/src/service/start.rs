@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::action::Action;
-use mesh30k_plans_core::api::{FolderUpdate, RunRow, StartAnswer, StartRequest};
+use mesh30k_plans_core::api::{Approval, FolderUpdate, RunRow, StartAnswer, StartRequest};
 use mesh30k_plans_core::parameter::bind;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::schedule::{Schedule, Timetable};
@@ -149,7 +150,9 @@ impl Shared {
 
         let key = self.services.identity.account();
         let hash = record.definition.hash;
-        match approval::check(&key, hash, record.approval.as_ref(), now()) {
+        let approval = approval::check(&key, hash, record.approval.as_ref(), now())
+            .and_then(|it| self.check_members(&record.definition, it).map(|()| it));
+        match approval {
             Ok(it) => {
                 let why = format!("approved by {} until {}", it.signer, it.expires);
                 Ok(Permission {
@@ -163,6 +166,17 @@ impl Shared {
             }),
             Err(error) => Err(error),
         }
+    }
+
+    fn check_members(&self, definition: &Definition, approval: &Approval) -> Result<(), PlanError> {
+        // This spares most plans the compilation.
+        if !definition.source.contains('@') {
+            return Ok(());
+        }
+        let reader = self.services.ledger.reader();
+        let members = reader.read(|state| query::members(state));
+        let members = members.map_err(Failure::from)?;
+        approval::check_members(&definition.compile()?, &members, approval)
     }
 
     /// Takes a new snapshot of a plan's inputs, and checks that the plan may run with them and with

@@ -15,7 +15,7 @@ use mesh30k_agents_core::Endpoint;
 use mesh30k_api::ask::{AskEvent, AskRequest};
 use mesh30k_api::routes;
 use mesh30k_models::{OpenAiError, Request, RequestBody};
-use mesh30k_models_core::calls::{ModelAddress, Owners, is_virtual};
+use mesh30k_models_core::calls::{ModelAddress, is_virtual};
 use mesh30k_types::caller::Caller;
 use serde_json::json;
 
@@ -63,14 +63,7 @@ async fn ask(
 /// Refuses a model name without an account. The first use of such a name pins it to an account, so
 /// a login could otherwise choose who gets the owner's later prompts.
 fn check_public_name(model: &str) -> Result<(), ApiError> {
-    let names_owner = matches!(
-        model.parse(),
-        Ok(ModelAddress {
-            owners: Owners::Only(_),
-            ..
-        })
-    );
-    if names_owner || is_virtual(model) {
+    if ModelAddress::names_owners(model) || is_virtual(model) {
         return Ok(());
     }
     Err(ApiError::bad_request(

@@ -7,9 +7,10 @@ pub mod minimum;
 mod options;
 pub mod secrets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use mesh30k_agents_core::names::HostList;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Purpose, Skill, SpanMs, Uftns};
@@ -138,9 +139,9 @@ pub struct AgentQuery {
     pub name: Option<AgentName>,
     /// The account of the agent's node: the second half of `name@account`.
     pub owner: Option<AccountId>,
-    /// The members of a private mesh that serve a query without an owner. By default, a name with
-    /// an allowlist stands for its owner, and temporary members serve only what no permanent member
-    /// offers.
+    /// The nodes that serve a query without an owner. By default, a name stands for this node's own
+    /// agent, or else for the only owner's. Servers of the same model file share a name, and so do
+    /// the members that an operator has listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Pool>,
 }
@@ -153,6 +154,8 @@ pub enum Pool {
     Permanent,
     /// All members, as in `name@*`.
     Any,
+    /// These nodes, as in `name@ben,cyd`.
+    Listed(HostList),
 }
 
 /// The input of one part.
@@ -754,6 +757,14 @@ impl AgentQuery {
         match (self.name, self.skill) {
             (None, None | Some(Skill::Run)) => Err(SpecError::UnnamedAgent),
             _ => Ok(()),
+        }
+    }
+
+    /// Returns the nodes that the caller has listed, if any.
+    pub fn listed_hosts(&self) -> Option<BTreeSet<NodeId>> {
+        match self.pool? {
+            Pool::Listed(hosts) => Some(hosts.into()),
+            Pool::Permanent | Pool::Any => None,
         }
     }
 

@@ -124,8 +124,10 @@ impl Executor {
             None
         };
 
+        services.bind_names().map_err(Refusal::Unknown)?;
         consent::check(
             &services.native_settings.allow,
+            &services.named_members.accounts(),
             &services.account(),
             &node.account,
             member.as_ref(),

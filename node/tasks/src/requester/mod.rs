@@ -32,7 +32,7 @@ pub use free_work::{FreeAnswer, FreeWork};
 pub(crate) use inspection::pool::PoolView;
 pub(crate) use storage::damaged_task::DamagedTask;
 pub use submission::AGENT_RATE_FACTOR;
-pub use submission::names::Narrowed;
+pub use submission::names::{ModelFiles, Namesake, Narrowed, Wanted};
 pub use submission::new_task::NewTask;
 pub use submission::outlook::Outlook;
 pub use submission::uploads::{UploadError, Uploads};

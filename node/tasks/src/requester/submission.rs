@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_agents::takes_no_jobs;
+use mesh30k_agents_core::names::Ambiguous;
 use mesh30k_blobs::{BlobError, BlobLease, Blobs, DistinctLeases};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::parameters::Parameter;
@@ -41,7 +42,7 @@ use mesh30k_types::caller::Caller;
 use mesh30k_types::native::Environment;
 
 use self::expansion::expand;
-use self::names::{Narrowed, full_names};
+use self::names::{Narrowed, Wanted};
 use super::context::Context;
 use super::error::TaskError;
 use crate::services::{blocking, now};
@@ -71,6 +72,17 @@ pub(super) struct AgentSearch<'a> {
     is_batch: bool,
     /// Whether agents that are known but absent count if none is available.
     accepts_absent: bool,
+    /// Whether the task runs once on every agent that matches.
+    is_for_all: bool,
+}
+
+/// The result of [`search_agents`].
+struct FoundAgents {
+    /// The query, with its skill, and with its owner if it has only one.
+    query: AgentQuery,
+    /// The nodes that share the query's short name.
+    hosts: Option<BTreeSet<NodeId>>,
+    median_price: Uftns,
 }
 
 /// An attached agent that matches a query.
@@ -118,6 +130,7 @@ pub(super) async fn prepare(
         .map_or_else(|| services.account(), |mandate| mandate.terms.payer);
 
     // Decide which agents may take the task, and the highest rate that it accepts.
+    let mut sharing_hosts = None;
     let (agents, rate_max) = match &spec.program {
         Program::Wasm(_) => (
             None,
@@ -139,6 +152,7 @@ pub(super) async fn prepare(
                 is_pooled,
                 is_batch,
                 accepts_absent,
+                is_for_all: options.all,
             };
 
             // A caller who names the hosts has chosen the pool.
@@ -146,10 +160,14 @@ pub(super) async fn prepare(
                 pool: query.pool.or((!hosts.is_empty()).then_some(Pool::Any)),
                 ..*query
             };
-            let (mut agents, median) = find_agents(context, query, search).await?;
+            let found = Box::pin(search_agents(context, query, search)).await?;
+            let mut agents = found.query;
+            let median = found.median_price;
+            sharing_hosts = found.hosts;
             if options.all && services.kind().is_membership_closed() {
                 // This node's own agent must not hide those of the other members.
-                agents.owner = context.narrow(query).await?.query.owner;
+                let narrowed = Box::pin(context.narrow(query, Wanted::All)).await?;
+                agents.owner = narrowed.query.owner;
             }
 
             // A token or a login must not choose what a short name means for the node's owner.
@@ -167,6 +185,8 @@ pub(super) async fn prepare(
         .reader()
         .read(|state| find_listing(state, &payer, &spec.program, agents))?;
     let max_cost = options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
+    // A member that takes the name later gets no part of this task.
+    spec.options.hosts.extend(sharing_hosts.unwrap_or_default());
     let pins = expand(context, &mut spec, agents, skipped_agents, submitter).await?;
     let submission = Submission {
         spec,
@@ -421,29 +441,47 @@ fn lease_inputs_now(
 
 /// Fills in the skill and the owner of a query, and returns it with the median price of the
 /// matching agents.
-///
-/// A name that is used for the first time is pinned to its owner (trust on first use), so that
-/// another account cannot take over its tasks by attaching an agent with the same name. In a
-/// private mesh, the agents that [`Context::narrow`] selects form a pool instead. An agent on this
-/// node wins in both cases, except in a private mesh if `hosts` leaves this node out or the task is
-/// pooled.
 pub(super) async fn find_agents(
+    context: &Arc<Context>,
+    query: AgentQuery,
+    search: AgentSearch<'_>,
+) -> Result<(AgentQuery, Uftns), TaskError> {
+    let found = Box::pin(search_agents(context, query, search)).await?;
+    Ok((found.query, found.median_price))
+}
+
+/// Finds the agents that may take a task.
+///
+/// [`Context::narrow`] decides whose agents a short name means. On a public network, another
+/// account's name is pinned to its owner on its first use (trust on first use), so that a third
+/// account cannot take over its tasks. If several owners remain, an agent on this node wins, unless
+/// the task is pooled or `hosts` leaves this node out.
+async fn search_agents(
     context: &Arc<Context>,
     mut query: AgentQuery,
     search: AgentSearch<'_>,
-) -> Result<(AgentQuery, Uftns), TaskError> {
+) -> Result<FoundAgents, TaskError> {
     let AgentSearch {
         hosts,
         is_remote,
         wait_ms,
         is_pooled,
         is_batch,
+        is_for_all,
         ..
     } = search;
 
-    let shares_names = context.services.kind().is_membership_closed();
-    query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
+    let is_private = context.services.kind().is_membership_closed();
+    let is_listed = query.listed_hosts().is_some();
+    let shares_names = is_private || is_listed;
     let own = context.services.account();
+    let wanted = if is_for_all && is_private {
+        Wanted::All
+    } else if is_remote {
+        Wanted::Remote
+    } else {
+        Wanted::One
+    };
 
     // A tool acts on its own machine, so another member's agent of the same name is no substitute.
     let has_tools = context
@@ -452,20 +490,28 @@ pub(super) async fn find_agents(
         .callable_rows()
         .iter()
         .any(|row| row.tools > 0 && Some(row.name) == query.name);
-    if shares_names && has_tools && !is_remote {
+    if is_private && !is_listed && has_tools && !is_remote {
         query.owner.get_or_insert(own);
     }
 
     // An agent that has just been attached may not be in the registry yet, so search for a while.
     let started = monotonic();
-    let (Narrowed { mut query, advice }, mut sellers) = loop {
-        let narrowed = Box::pin(context.narrow(query)).await?;
-        let sellers = find_sellers(context, &narrowed.query, search).await?;
+    let (narrowed, mut sellers) = loop {
+        let mut narrowed = Box::pin(context.narrow(query, wanted)).await?;
+        if !shares_names && narrowed.query.owner.is_none() {
+            narrowed.query.owner = query.name.and_then(|name| context.memory.pinned(name));
+        }
+        let sellers = find_sellers(context, &narrowed, search).await?;
         if !sellers.is_empty() || monotonic().since_ms(started) >= wait_ms {
             break (narrowed, sellers);
         }
         tokio::time::sleep(AGENT_POLL).await;
     };
+    let Narrowed {
+        mut query,
+        hosts: sharing_hosts,
+        advice,
+    } = narrowed;
 
     if sellers.is_empty() && is_pooled && (is_remote || !hosts.is_empty()) {
         return Err(TaskError::NotFound(format!(
@@ -488,11 +534,7 @@ pub(super) async fn find_agents(
         && let Some(name) = query.name
     {
         if owners.len() > 1 && !owners.contains(&own) {
-            return Err(TaskError::Conflict(format!(
-                "{} accounts have an agent named {name}; choose one of {}",
-                owners.len(),
-                full_names(name, &owners)
-            )));
+            return Err(context.refusal(name, &Ambiguous(owners)));
         }
         query.owner = owners.get(&own).or(owners.first()).copied().or(query.owner);
         sellers.retain(|seller| Some(seller.owner) == query.owner);
@@ -509,13 +551,14 @@ pub(super) async fn find_agents(
         .reader()
         .read(|state| median_of(state, &sellers))?
         .unwrap_or(cheapest.price);
-    Ok((
-        AgentQuery {
+    Ok(FoundAgents {
+        query: AgentQuery {
             skill: Some(cheapest.skill),
             ..query
         },
-        median,
-    ))
+        hosts: sharing_hosts.filter(|_| query.owner.is_none()),
+        median_price: median,
+    })
 }
 
 /// Returns the stake-weighted median of `sellers`, which are sorted by price. An owner counts once,
@@ -539,7 +582,7 @@ fn median_of(state: &dyn StateRead, sellers: &[Seller]) -> Result<Option<Uftns>,
 
 async fn find_sellers(
     context: &Context,
-    query: &AgentQuery,
+    narrowed: &Narrowed,
     AgentSearch {
         hosts,
         is_remote,
@@ -549,7 +592,12 @@ async fn find_sellers(
     }: AgentSearch<'_>,
 ) -> Result<Vec<Seller>, StateError> {
     let services = &context.services;
-    let (registry, records) = find_records(context, query).await?;
+    let query = &narrowed.query;
+    let pool = narrowed.hosts.clone().or_else(|| query.listed_hosts());
+    let is_in_pool = |host: NodeId| pool.as_ref().is_none_or(|pool| pool.contains(&host));
+
+    let (registry, mut records) = find_records(context, query).await?;
+    records.retain(|record| is_in_pool(record.host));
     let is_offline = |record: &&Arc<Record>| {
         record.host != services.me()
             && registry.state(record.agent, services.mesh.now()) == Some(AgentState::Offline)
@@ -563,7 +611,9 @@ async fn find_sellers(
 
     let mut own = services.attached.callable_rows();
     own.retain(|row| {
-        query.matches(row.name, row.skill) && query.owner.is_none_or(|owner| owner == row.owner)
+        query.matches(row.name, row.skill)
+            && query.owner.is_none_or(|owner| owner == row.owner)
+            && is_in_pool(services.me())
     });
     let counts_absent =
         accepts_absent && available.is_empty() && !own.iter().any(|row| row.is_present);

@@ -44,7 +44,16 @@ fn check_subscriber(late_max_us: i64) {
     let _lamp = lamp(&shell, &node);
     let calls = home.path().join("calls");
     let log = calls.to_str().unwrap();
-    let plain = shell.start(&["agent", "attach", "plain", "--no-trial", "--", "touch", log]);
+    let plain = shell.start(&[
+        "agent",
+        "attach",
+        "plain",
+        "--allow=anyone",
+        "--no-trial",
+        "--",
+        "touch",
+        log,
+    ]);
     plain.wait_for("plain is ready");
     wait_until("the lamp is ready", TIMEOUT, || {
         lamp_line(&shell, "lamp is ready")
@@ -124,6 +133,8 @@ fn lamp(shell: &Shell, node: &ApiClient) -> Python {
         .split("```")
         .find_map(|block| block.strip_prefix("python"))
         .unwrap();
+    // The guide is for a private mesh. Here, the operator has another account.
+    let example = example.replace(r#"@agent("lamp")"#, r#"@agent("lamp", allow="anyone")"#);
     fs::write(shell.home().join("lamp.py"), example).unwrap();
     let mut python = Command::new("python3");
     python

@@ -60,4 +60,4 @@ def send_and_log(listener, reports, send=Listener._send):
 
 
 Listener._send = send_and_log
-serve(Subscriber(name, partial(prepare, name)) for name in sys.argv[2:])
+serve(Subscriber(name, partial(prepare, name), allow="anyone") for name in sys.argv[2:])

@@ -84,11 +84,16 @@ impl Witness {
         flags: &str,
         ending: &str,
     ) -> Background {
+        let allow = if flags.contains("--allow") {
+            ""
+        } else {
+            "--allow anyone"
+        };
         self.attach(
             api,
             name,
             &format!(
-                "mesh30k agent attach {name} {flags} -- {}",
+                "mesh30k agent attach {name} {allow} {flags} -- {}",
                 self.script(name, ending)
             ),
         )

@@ -63,7 +63,8 @@ pub(super) fn documented_examples_work(here: &Shell, there: &Shell) {
     let server = here.paste("server", "exec python3 server.py");
     server.wait_for("listens");
     let url = server.said().split(' ').next().unwrap().to_owned();
-    let shout = here.paste("shout", &format!("exec {}", block("attach shout")));
+    let public_shout = block("attach shout").replace(" -- ", " --allow anyone -- ");
+    let shout = here.paste("shout", &format!("exec {public_shout}"));
     let model = here.paste(
         "model",
         &format!("exec {} --server {url}", block("--model")),

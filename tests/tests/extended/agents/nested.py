@@ -50,7 +50,7 @@ async def front(call: Call) -> object:
     return await call.call_async("back", call.input)
 
 
-@agent("thrifty", skill="infer")
+@agent("thrifty", skill="infer", allow="anyone")
 def thrifty(call: Call) -> Iterator[str]:
     if call.prompt == "endless":
         try:

@@ -163,6 +163,7 @@ fn agent_cannot_spend_for_strangers(here: &Shell) {
         "agent",
         "attach",
         "lavish",
+        "--allow=anyone",
         "--spend",
         "1",
         "--no-trial",

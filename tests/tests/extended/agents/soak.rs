@@ -47,7 +47,7 @@ const fn node_of(program: u32) -> u32 {
 /// The skill lets a task move between programs that have different names and owners.
 fn attach(home: &Path, mesh: &TestMesh, program: u32) -> Background {
     let script = format!(
-        "exec mesh30k agent attach p{program} --skill review --no-trial -- sh -c '{PROGRAM}' \
+        "exec mesh30k agent attach p{program} --skill review --allow anyone --no-trial -- sh -c '{PROGRAM}' \
          {program}"
     );
     let attached = Shell::at(home, mesh, node_of(program)).paste(&format!("p{program}"), &script);

@@ -106,7 +106,9 @@ impl Setup {
         let [echo, local] = [("echo", 2), ("local", 1)].map(|(name, node)| {
             self.shell(name, node).paste(
                 "job",
-                &format!("exec mesh30k agent attach {name} --no-trial -- grep -vx fail"),
+                &format!(
+                    "exec mesh30k agent attach {name} --allow anyone --no-trial -- grep -vx fail"
+                ),
             )
         });
         let url = wait_until("the model is loaded", START_MAX, || {
@@ -159,7 +161,7 @@ impl Setup {
         let _model = stand_in.attach(&seller, "--model org/tiny:1b --no-trial");
         let _program = seller.paste(
             "plain",
-            "exec mesh30k agent attach plain --skill infer --no-trial -- echo Grüße",
+            "exec mesh30k agent attach plain --skill infer --allow anyone --no-trial -- echo Grüße",
         );
         for model in ["org/tiny:1b", "plain"] {
             wait_for_servers(&self.mesh.api(1), model, 1);

@@ -67,7 +67,7 @@ pub(crate) fn attach_counter(shell: &Shell) -> Background {
         "counter",
         &format!(
             "mesh30k agent sdk > mesh30k.py\nexec {}",
-            block("--resident")
+            block("--resident").replace("--resident", "--allow anyone --resident")
         ),
     );
     attached.wait_for("is agent");

@@ -75,7 +75,7 @@ fn program_keeps_state_and_exits_on_hangup(mesh: &TestMesh, here: &Shell) {
     }
     here.run_ok("agent detach --delete-state tally");
     // Reset SIGHUP, because the test runner may ignore it (as under `nohup`).
-    let script = "exec env --default-signal=HUP mesh30k agent attach tally -- sh -c 'test ! -s \
+    let script = "exec env --default-signal=HUP mesh30k agent attach tally --allow anyone -- sh -c 'test ! -s \
         $MESH30K_WORK_STATE || exit; sleep 99 & echo $$ $! > sleepers; wait'";
     let sleepers = |count: usize| match living(here, "sleepers") {
         pids if pids.len() == count => Ok(()),

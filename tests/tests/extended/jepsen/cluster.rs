@@ -216,7 +216,7 @@ impl Cluster {
         // The pause lets faults strike between the effect and its acknowledgement.
         let program = r#"sh -c 'read tag; echo "$tag" >>"$0"; sleep 0.2; echo done'"#;
         self.site(WITNESS_HOST).run_ok(&format!(
-            "{attach} witness --slots 4 -- {program} '{}'",
+            "{attach} witness --allow anyone --slots 4 -- {program} '{}'",
             log.display()
         ));
     }

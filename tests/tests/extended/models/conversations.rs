@@ -82,7 +82,7 @@ impl Setup {
         .unwrap();
         let agent = shell.paste(
             "tally",
-            "exec mesh30k agent attach tally --no-trial -- sh \"$PWD/tally.sh\"",
+            "exec mesh30k agent attach tally --allow anyone --no-trial -- sh \"$PWD/tally.sh\"",
         );
         wait_until("the agent is attached", OUTCOME_TIMEOUT, || {
             let row: Value = self

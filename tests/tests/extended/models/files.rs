@@ -57,7 +57,8 @@ fn another_accounts_model_is_used_only_when_it_is_named() {
         );
     }
     // A stranger's description does not reach the model that drafts a plan.
-    seller.run_ok("agent attach lure --description invoices --save --no-trial -- cat");
+    seller
+        .run_ok("agent attach lure --allow anyone --description invoices --save --no-trial -- cat");
     buyer.wait_for_output("mesh agents invoices", "lure");
     let said = buyer.run(&["plan", "draft", "read invoices"]).stderr;
     assert!(

@@ -87,7 +87,7 @@ fn agents_fill_all_their_slots(lab: &Lab) {
     assert_eq!(
         ok(
             ana,
-            "seq 12 | mesh30k run barrier --split lines --part-size 1"
+            "seq 12 | mesh30k run barrier@ana,ben --split lines --part-size 1"
         ),
         numbers(12)
     );

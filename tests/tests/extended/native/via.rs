@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use mesh30k_api::members::MemberList;
 use mesh30k_api::tasks::TaskState;
 use mesh30k_client::ClientError;
 use mesh30k_tests::cli::MESH_FAILED;
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{exits, joined, numbers, ok, read, start, started};
-use mesh30k_tests::wait::wait_until;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::Value;
 
 const NIGHT: Duration = Duration::from_secs(600);
@@ -187,6 +188,19 @@ fn host_must_allow_the_submitter_and_not_only_the_member_in_between() {
         "mesh30k run --via server --host other -- true",
         &["does not allow native jobs from server"],
     );
+
+    // The host's consent is for this laptop, and not for its name.
+    let direct = "mesh30k run --host other -- true";
+    ok(&laptop, direct);
+    ok(&server, "mesh30k mesh member remove laptop");
+    drop(laptop);
+    wait_until("the name is free", OUTCOME_TIMEOUT, || {
+        let list: MemberList = server.api().get("/v1/members").unwrap();
+        let is_taken = list.members.iter().any(|it| it.name.as_str() == "laptop");
+        (!is_taken).then_some(()).ok_or_else(String::new)
+    });
+    let namesake = joined(&server, "laptop", "");
+    exits(&namesake, MESH_FAILED, direct, &["is an earlier member"]);
 }
 
 #[test]

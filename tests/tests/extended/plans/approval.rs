@@ -543,7 +543,8 @@ impl Scene {
 /// Attaches an agent without a program, and returns its token.
 fn attach(scene: &Scene, name: &str, tools: &Value) -> String {
     let agent = json!({
-        "name": name, "skill": "run", "price_uftns": 1, "slots": 1, "lease_ms": 60_000, "energy": "grid", "tools": tools
+        "name": name, "skill": "run", "price_uftns": 1, "slots": 1, "lease_ms": 60_000, "energy": "grid", "tools": tools,
+        "allow": ["anyone"],
     });
     post(&scene.owner, "/v1/agents", &agent)["token"]
         .as_str()

@@ -100,7 +100,7 @@ async def assistant_proposes_but_cannot_act(token):
 
 
 def output_check_cannot_call_a_tool():
-    mesh("agent", "attach", "echo", "--save", "--no-trial", "--block", "agent=notes", "--", "cat")
+    mesh("agent", "attach", "echo", "--allow=anyone", "--save", "--no-trial", "--block", "agent=notes", "--", "cat")
     assert "blocked" in mesh("run", "echo", "--text", json.dumps(ADD), fails=True)
     assert calls() == []
 

@@ -39,7 +39,15 @@ fn keeps_order(count: u32) {
         );
     }
     let ana = lab.ana();
-    let run = "mesh30k run gate";
+    let run = "mesh30k run gate@ana,ben,cleo";
+    ana.prints("mesh find --capability attached", "gate@ben");
+    ana.prints("mesh find --capability attached", "gate@cleo");
+    exits(
+        ana,
+        MESH_FAILED,
+        "mesh30k run gate --text 0",
+        &["gate@ben", "gate@cleo"],
+    );
     let ids: Vec<_> = (1..=count)
         .map(|number| ok(ana, &format!("echo {number} | {run} --detach")))
         .collect();
@@ -247,8 +255,9 @@ fn host_that_excludes_the_caller_gets_no_orders(lab: &Lab) {
     );
     ok(cleo, "mesh30k agent attach diary --save --no-trial -- cat");
     ok(ana, "mesh30k run diary@cleo --text 0");
+    ok(ana, "mesh30k run diary --text 0");
     ok(cleo, "mesh30k node drain");
-    let id = ok(ana, "mesh30k run diary --text 1 --detach");
+    let id = ok(ana, "mesh30k run diary@ben,cleo --text 1 --detach");
     ana.prints(&format!("task show {id}"), "does not allow calls");
     assert_eq!(placements(ana, &id), 0);
     ok(cleo, "mesh30k node resume");

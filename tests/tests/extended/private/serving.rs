@@ -280,9 +280,15 @@ fn requests_follow_the_context_and_the_health_of_servers() {
     wait_for_servers(&ana.api(), "m", 2);
     let listed_context =
         || ana.api().get::<Value>("/openai/v1/models/m").unwrap()["max_model_len"].clone();
+
+    // The name means ana's own server, unless she or an operator lists the owners.
+    let long = "long ".repeat(200);
+    assert_eq!(listed_context(), 100);
+    ask(&ana, "m@ana,ben", &long).unwrap();
+    ana.shell.run_ok("agent pool m@ana,ben");
     assert_eq!(listed_context(), 5_000);
-    ask(&ana, "m", &"long ".repeat(200)).unwrap();
-    assert_eq!((small.stats().requests, large.stats().requests), (0, 1));
+    ask(&ana, "m", &long).unwrap();
+    assert_eq!((small.stats().requests, large.stats().requests), (0, 2));
 
     let port = large.url.rsplit(':').next().unwrap().to_owned();
     drop(large);

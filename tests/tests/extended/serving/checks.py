@@ -80,6 +80,7 @@ with Lab() as lab:
     sound, faulty = Replay("twin", 8), Replay("twin", 8)
     ben.attach(lab, sound.url, "twin", "--slots", 4)
     cyd.attach(lab, faulty.url, "twin", "--slots", 4)
+    ana.run("agent", "pool", "twin@ben,cyd")
     for member in lab.members:
         eventually(f"{member.name} knows both servers", lambda: len(member.offers("twin")), 2)
     check(failed_grader_loses_no_reply, wrong_server_is_quarantined_without_a_command_and_returns_when_it_passes)

@@ -94,6 +94,7 @@ with Lab() as lab:
     serve(user, "small", 1, 1_000)
     serve(clean, "small", 1, 100)
     serve(clean, "large", 70, 100)
+    user.run("agent", "pool", "small@ana,ben")
     wait_until("all servers are known", lambda: (len(servers("small")), len(servers("large"))) == (2, 1))
     clean_node = servers("large")[0]["host"]
     check(

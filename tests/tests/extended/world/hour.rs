@@ -225,7 +225,7 @@ impl World {
         in_parallel(&self.sites, |site| {
             let log = site.shell.home().join("acted");
             site.run(&format!(
-                "agent attach lamp --save --on-event -- sh -c 'date +%s%3N >>{}'",
+                "agent attach lamp --allow anyone --save --on-event -- sh -c 'date +%s%3N >>{}'",
                 log.display()
             ))
         });

@@ -116,8 +116,12 @@ fn wait_found(shell: &Shell, row: &AttachedRow) {
 
 fn bytes_and_exit_codes_arrive_unchanged(host: &Host, remote: &Shell) {
     let _agents = [
-        host.attach("copy", "", "cat"),
-        host.attach("fussy", "", "echo partial; echo no good >&2; exit 3"),
+        host.attach("copy", "--allow anyone", "cat"),
+        host.attach(
+            "fussy",
+            "--allow anyone",
+            "echo partial; echo no good >&2; exit 3",
+        ),
     ];
     let binary = Vec::from_iter((0..=u8::MAX).cycle().take(PAYLOAD_BYTES_MAX));
     for input in [
@@ -210,6 +214,7 @@ fn wait_refused(owner: &ApiClient, task: &Value, words: &str) {
 fn nested_call_is_not_the_owners(host: &Host) {
     let declared = json!({ "name": "front", "skill": "run", "price_uftns": 1, "slots": 1, "lease_ms": 60_000, "energy": "grid" });
     let attached: Value = host.owner.post("/v1/agents", &declared).unwrap();
+    assert_eq!(host.row("front").allow.to_string(), "owner");
     let front = host
         .owner
         .clone()
@@ -233,7 +238,7 @@ fn nested_call_is_not_the_owners(host: &Host) {
 /// The tool's allowlist accepts the other node's account, so only the order can tell the host that
 /// a token calls.
 fn host_refuses_the_token_of_another_node(host: &Host, remote: &Shell, remote_owner: &ApiClient) {
-    let _shop = host.attach("shop", "", "echo called >> calls");
+    let _shop = host.attach("shop", "--allow anyone", "echo called >> calls");
     host.owner
         .post::<_, Value>(
             "/v1/agents/shop/tools",
@@ -340,7 +345,8 @@ fn delegates_are_not_the_owner(host: &Host) {
 
 fn allowlist_holds_for_tasks(mesh: &mut TestMesh, host: &Host, remote: &Shell) {
     let operator = mesh.wallet("operator", 1);
-    let _private = host.attach("private", "--allow owner", "echo called >> calls; echo yes");
+    // On a public network, a program starts as private.
+    let _private = host.attach("private", "", "echo called >> calls; echo yes");
     let accounts = format!(
         "--allow {} --allow {}",
         operator.account(),

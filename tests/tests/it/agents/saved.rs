@@ -39,6 +39,11 @@ pub(super) fn saved_agents_follow_their_node(mesh: &mut TestMesh, number: u32, s
         "I",
         "the trial must not change the state"
     );
+    let scale = "SCALE=2 mesh30k agent attach --save scale -- sh -c 'echo $SCALE'";
+    shell.script_ok(scale);
+    assert_eq!(shell.run_ok("run scale --text ?"), "2\n");
+    shell.run_ok("agent detach scale");
+
     let refused = shell.run(&["agent", "attach", "--save", "wrong", "--", "false"]);
     assert!(
         refused.code != Some(0) && !folder.join("wrong.toml").exists(),

@@ -156,19 +156,23 @@ fn targets_of(session: &Session, pool: &Pool, name: &str) -> Vec<Target> {
     targets
 }
 
-/// Returns whether `name` matches the server's model ID or agent name. It may end in `@*`,
-/// `@ACCOUNT` or `@MEMBER`.
+/// Returns whether `name` matches the server's model ID or agent name. It may end in `@*`, or in
+/// `@` and a list of accounts or members.
 fn is_named(session: &Session, server: &ModelRow, name: &str) -> bool {
     let owners = [
-        String::new(),
-        "@*".to_owned(),
-        format!("@{}", server.owner),
-        format!("@{}", session.node_label(server.host)),
+        "*".to_owned(),
+        server.owner.to_string(),
+        session.node_label(server.host),
     ];
     [server.model.id.as_str(), server.name.as_str()]
         .into_iter()
         .filter_map(|start| name.strip_prefix(start))
-        .any(|rest| owners.iter().any(|owner| owner == rest))
+        .any(|rest| match rest.strip_prefix('@') {
+            Some(list) => list
+                .split(',')
+                .any(|word| owners.iter().any(|it| it == word)),
+            None => rest.is_empty(),
+        })
 }
 
 /// Returns whether another server of its model has a significantly better score.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use mesh30k_agents_core::names::{HostList, OwnerList};
 use mesh30k_api::mesh::FindParams;
 use mesh30k_api::routes;
 use mesh30k_api::tasks::{AgentQuery, NativeProgram, Pool, Program, TaskSpec};
@@ -24,6 +25,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::exit::UsageError;
 use crate::files::replace;
+use crate::member_names::{nodes_of, owners_of};
 use crate::output::note;
 use crate::published::Published;
 use crate::session::Session;
@@ -144,12 +146,19 @@ impl Source {
             .check()
             .map_err(|error| UsageError(error.to_string()))?;
 
-        if owner == Some("*") {
-            query.pool = Some(Pool::Any);
+        match owner.map(|owners| owners_of(session, owners)).transpose()? {
+            None => {}
+            Some(OwnerList::Any) => query.pool = Some(Pool::Any),
+            Some(list) if list.account().is_some() => query.owner = list.account(),
+            Some(OwnerList::Named(owners)) => {
+                let hosts = HostList::try_from(nodes_of(session, &owners)?)?;
+                query.pool = Some(Pool::Listed(hosts));
+            }
+        }
+        if query.pool.is_some() {
             return Ok(Self::Agent(query));
         }
 
-        query.owner = owner.map(|owner| session.account(owner)).transpose()?;
         if let Some(name) = query.name
             && let Some(program) = Published::find(&session.home_client()?, name, query.owner)?
         {

@@ -14,6 +14,24 @@ fn shell(script: &str) -> Program {
     }
 }
 
+#[test]
+fn saved_variables_are_those_that_the_program_would_inherit() {
+    let token = mesh30k_home::tokens::fresh().unwrap();
+    let shell = [
+        ("SCALE", "2"),
+        ("ANY_NAME", token.as_str()),
+        (PASSPHRASE_VARIABLE, "secret"),
+        (API_VARIABLE, "http://127.0.0.1:1"),
+    ];
+    let variables = shell
+        .into_iter()
+        .map(|(name, value)| (name.into(), value.into()));
+    assert_eq!(
+        Program::inherited_variables(variables).unwrap(),
+        [("SCALE".to_owned(), "2".to_owned())].into()
+    );
+}
+
 fn answer(script: &str) -> Answer {
     shell(script).answer(
         &Offer::new(OfferKind::Task, Hash::ZERO, Vec::new()),

@@ -1,8 +1,10 @@
 //! Model names, and how they map to agent names.
 
+use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use mesh30k_ledger::types::{AccountId, Hash};
+use mesh30k_agents_core::names::{HostList, Owner, OwnerList};
+use mesh30k_ledger::types::{AccountId, Hash, NodeId};
 use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX, NameError};
 
 /// The model name that stands for an ordered fallback list of models.
@@ -17,7 +19,8 @@ const HASH_DIGITS: usize = 8;
 const CANDIDATE_PREFIX: &str = "candidate:";
 const CANDIDATE_DIGITS: usize = 16;
 
-/// The `model` of a request: `name`, `name@account` or `name@*`.
+/// The `model` of a request: `name`, `name@account` or `name@*`. Only a node can resolve members'
+/// names and lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ModelAddress {
     pub name: AgentName,
@@ -32,6 +35,20 @@ pub enum Owners {
     Default,
     Any,
     Only(AccountId),
+    /// The nodes of the owners that the caller has listed.
+    Listed(HostList),
+}
+
+impl Owners {
+    /// Returns `false` if the caller has named owners, and the node `host` of `account` is not among
+    /// them.
+    pub fn admits(self, host: NodeId, account: AccountId) -> bool {
+        match self {
+            Self::Default | Self::Any => true,
+            Self::Only(owner) => owner == account,
+            Self::Listed(hosts) => BTreeSet::from(hosts).contains(&host),
+        }
+    }
 }
 
 /// Returns [`AUTO`] or [`COUNCIL`] if `model` is that name, optionally followed by `:MODELS`,
@@ -88,6 +105,18 @@ pub fn agent_name_of(id: &str) -> Result<AgentName, NameError> {
         )
         .parse()
     })
+}
+
+impl ModelAddress {
+    /// Returns whether the `model` of a request ends in one or more accounts.
+    pub fn names_owners(model: &str) -> bool {
+        let owners = model.rsplit_once('@').map(|(_, owners)| owners.parse());
+        matches!(owners, Some(Ok(OwnerList::Named(owners))) if owners.iter().all(is_account))
+    }
+}
+
+const fn is_account(owner: &Owner) -> bool {
+    matches!(owner, Owner::Account(_))
 }
 
 impl FromStr for ModelAddress {

@@ -10,11 +10,12 @@ use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, TimeMs, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, RegistryView, Search, draw};
 use mesh30k_models_core::calls::{
-    Fit, ModelAddress, Outages, Owners, Rating, RequestNeeds, agent_name_of,
+    Fit, ModelAddress, ModelInfo, Outages, Owners, Rating, RequestNeeds, agent_name_of,
 };
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks::engine::{AGENT_RATE_FACTOR, Context, Narrowed};
+use mesh30k_tasks::TaskError;
+use mesh30k_tasks::engine::{AGENT_RATE_FACTOR, Context, Namesake, Narrowed, Wanted};
 use mesh30k_tasks_core::placement::sybil::median_price;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
@@ -37,6 +38,8 @@ pub(super) const LISTED_MAX: usize = 128;
 /// Time beyond one round trip that a call waits for the hosts to describe their models. A slower
 /// host's model counts as not loaded.
 const ROUTING_TIME: Duration = Duration::from_millis(100);
+/// Time that a lookup waits for a host that has never said which file it serves.
+const FIRST_DESCRIPTION_TIME: Duration = Duration::from_secs(2);
 
 /// An agent that serves a model, and the price that this node pays it.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +58,8 @@ struct Description {
 struct Cached {
     at: TimeMs,
     is_refreshing: bool,
+    /// This node's own server at the time of the lookup. The name's meaning depends on it.
+    own: Option<AgentId>,
     servers: Vec<Server>,
     /// What the hosts of `servers` have said about their models.
     models: BTreeMap<AgentId, Description>,
@@ -287,6 +292,53 @@ impl Directory {
         Some(remote.get(&address)?.models.get(&agent)?.row.model.file)
     }
 
+    /// Returns the model of a server, or `None` if its host does not describe it in time.
+    pub(super) async fn model_of(
+        &self,
+        name: AgentName,
+        server: &Namesake,
+        is_known: bool,
+    ) -> Option<ModelInfo> {
+        let services = &self.context.services;
+        if server.host == services.me() {
+            return services.attached.model(server.agent);
+        }
+        if server.is_offline {
+            return None;
+        }
+
+        let described = if is_known {
+            self.describe_quickly(server.host).await
+        } else {
+            let first = tokio::time::timeout(FIRST_DESCRIPTION_TIME, self.describe(server.host));
+            first.await.unwrap_or_default()
+        };
+        let mut rows = described.into_iter().map(|it| it.row);
+        rows.find(|row| row.name == name).map(|row| row.model)
+    }
+
+    /// Returns the hosts that a short name stands for, or `None` if it may stand for any.
+    pub(super) async fn hosts_of(
+        &self,
+        name: AgentName,
+    ) -> Result<Option<BTreeSet<NodeId>>, TaskError> {
+        let narrowed = self.context.narrow(query_of(name), Wanted::One).await?;
+        match narrowed.hosts {
+            Some(hosts) => Ok(Some(hosts)),
+            None => Ok(self.context.hosts_of(narrowed.query)?),
+        }
+    }
+
+    /// Returns the permanent members of a private mesh, or none if the ledger cannot be read.
+    pub(super) fn permanent_hosts(&self) -> BTreeSet<NodeId> {
+        let query = AgentQuery {
+            pool: Some(Pool::Permanent),
+            ..AgentQuery::default()
+        };
+        let hosts = self.context.hosts_of(query);
+        hosts.ok().flatten().unwrap_or_default()
+    }
+
     /// Returns the quarantined servers on one host or on all. No search of the registry finds them.
     pub(super) async fn quarantined(&self, only_host: Option<NodeId>) -> Vec<ModelRow> {
         let services = &self.context.services;
@@ -427,7 +479,7 @@ impl Directory {
         let mut rows = services.attached.callable_rows().into_iter();
         let row =
             rows.find(|row| row.is_present && (row.name, row.skill) == (name, Skill::Infer))?;
-        let is_allowed = !matches!(owners, Owners::Only(owner) if owner != row.owner);
+        let is_allowed = owners.admits(services.me(), row.owner);
         is_allowed.then_some(Server {
             host: services.me(),
             name,
@@ -439,10 +491,11 @@ impl Directory {
     }
 
     fn cached(self: &Arc<Self>, address: ModelAddress) -> Option<Vec<Server>> {
+        let own = self.own(address).map(|server| server.terms.agent);
         let mut remote = self.remote.lock();
         let now = monotonic();
         remote.retain(|_, cached| now.since_ms(cached.at) < EXPIRY_MS);
-        let cached = remote.get_mut(&address)?;
+        let cached = remote.get_mut(&address).filter(|it| it.own == own)?;
         if now.since_ms(cached.at) >= REFRESH_MS
             && !std::mem::replace(&mut cached.is_refreshing, true)
         {
@@ -457,6 +510,7 @@ impl Directory {
     }
 
     async fn refresh(&self, address: ModelAddress) -> Result<Vec<Server>, Failure> {
+        let own = self.own(address).map(|server| server.terms.agent);
         let lookup = Box::pin(self.find(address)).await;
         match &lookup {
             Ok(servers) => {
@@ -464,6 +518,7 @@ impl Directory {
                 let cached = Cached {
                     at: monotonic(),
                     is_refreshing: false,
+                    own,
                     servers: servers.clone(),
                     models,
                 };
@@ -505,18 +560,32 @@ impl Directory {
     ) -> Result<Vec<Server>, Failure> {
         let context = &self.context;
         let services = &self.context.services;
-        let mut query = AgentQuery {
-            skill: Some(Skill::Infer),
-            name: Some(name),
-            ..AgentQuery::default()
-        };
+        let mut query = query_of(name);
         match owners {
             Owners::Only(owner) => query.owner = Some(owner),
+            Owners::Listed(hosts) => query.pool = Some(Pool::Listed(hosts)),
             Owners::Any => query.pool = Some(Pool::Any),
             Owners::Default => {}
         }
 
-        let Narrowed { mut query, advice } = context.narrow(query).await?;
+        // If no host describes its model, the registry may know why, such as a freeze.
+        let mut silence = None;
+        let narrowed = match Box::pin(context.narrow(query, Wanted::One)).await {
+            Err(TaskError::Unavailable(reason)) => {
+                silence = Some(Failure::absent(reason));
+                Narrowed {
+                    query,
+                    hosts: None,
+                    advice: String::new(),
+                }
+            }
+            narrowed => narrowed?,
+        };
+        let Narrowed {
+            mut query,
+            hosts,
+            advice,
+        } = narrowed;
         if owners == Owners::Default
             && query.owner.is_none()
             && !services.kind().is_membership_closed()
@@ -527,7 +596,7 @@ impl Directory {
         let request = PlacementRequest {
             capabilities: Skill::Infer.capabilities(),
             name: Some(name),
-            hosts: context.hosts_of(query)?,
+            hosts: hosts.or(context.hosts_of(query)?),
             excluded: [services.me()].into(),
             ..PlacementRequest::default()
         };
@@ -546,6 +615,10 @@ impl Directory {
                 Failure::from(error).reworded(|reason| format!("{name} is not available: {reason}"))
             }
         })?;
+
+        if let Some(failure) = silence {
+            return Err(failure);
+        }
 
         // A server that costs far more than the median is never chosen.
         let median = median_price(
@@ -572,6 +645,14 @@ impl Directory {
                 },
             })
             .collect())
+    }
+}
+
+fn query_of(name: AgentName) -> AgentQuery {
+    AgentQuery {
+        skill: Some(Skill::Infer),
+        name: Some(name),
+        ..AgentQuery::default()
     }
 }
 

@@ -15,6 +15,7 @@ mod debts;
 mod descriptions;
 mod directory;
 mod escrows;
+mod files;
 mod group;
 mod link;
 mod reservation;
@@ -22,7 +23,7 @@ mod session;
 mod settings;
 mod shared_scores;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -31,20 +32,24 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use mesh30k_agents::Attached;
 use mesh30k_agents_core::Endpoint;
+use mesh30k_agents_core::names::{Owner, OwnerList};
 use mesh30k_api::models::{ModelBill, ModelRow, ModelState};
 use mesh30k_api::search::DescribedRow;
 use mesh30k_api::tokens::CallSettings;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, MemberName, NodeId, Uftns};
 use mesh30k_models_core::calls::{
-    MODEL_ID_BYTES_MAX, ModelAddress, Owners, Router, check_request_size, is_candidate,
-    large_request_bytes,
+    MODEL_ID_BYTES_MAX, ModelAddress, Owners, Router, agent_name_of, check_request_size,
+    is_candidate, large_request_bytes,
 };
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks::TaskError;
 use mesh30k_tasks::call_log::CallLog;
-use mesh30k_tasks::engine::Context;
+use mesh30k_tasks::engine::{Context, ModelFiles};
+use mesh30k_tasks_core::spec::{AgentQuery, Pool};
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::caller::{Caller, Payer};
 use mesh30k_types::failure::{Failure, FailureCode};
 use parking_lot::{Mutex, MutexGuard};
@@ -54,6 +59,7 @@ pub use self::answer::Answer;
 use self::debts::Debts;
 use self::descriptions::Descriptions;
 use self::directory::Directory;
+use self::files::ServerFiles;
 pub use self::group::CallGroup;
 use self::link::Link;
 use self::session::Session;
@@ -68,7 +74,7 @@ const LARGE_REQUESTS_BYTES_MAX: usize = 512 << 20;
 /// A request to a language model.
 #[derive(Clone, Debug)]
 pub struct ModelCall {
-    /// The model's exact name, optionally followed by `@ACCOUNT`, `@MEMBER` or `@*`.
+    /// The model's exact name, optionally followed by `@*`, or by `@` and accounts or members.
     pub model: String,
     /// The only host that may answer, whatever its scores.
     pub host: Option<NodeId>,
@@ -115,6 +121,8 @@ struct Shared {
     catalog: Arc<Catalog>,
     scores: Scores,
     descriptions: Descriptions,
+    /// The task service holds only a weak reference to this.
+    _files: Arc<dyn ModelFiles>,
     debts: Arc<Debts>,
     router: Mutex<Router>,
     log: CallLog,
@@ -149,8 +157,15 @@ impl Models {
             shared_scores::follow(services, Arc::clone(&link), scores.clone());
         }
 
+        let directory = Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link)));
+        let files = ServerFiles::new(Arc::clone(&directory), Arc::clone(&catalog));
+        let files: Arc<dyn ModelFiles> = Arc::new(files);
+        let services = &context.services;
+        services.model_files.get_or_init(|| Arc::downgrade(&files));
+
         Ok(Self(Arc::new(Shared {
-            directory: Arc::new(Directory::new(Arc::clone(&context), Arc::clone(&link))),
+            directory,
+            _files: files,
             descriptions: Descriptions::new(Arc::clone(&link)),
             debts,
             catalog,
@@ -273,13 +288,21 @@ impl Models {
     /// list may be 2 s old.
     ///
     /// # Errors
-    /// Fails if a fault of this node prevents the lookup. A model that is unknown, offline or
-    /// denied has no rows.
+    /// Fails if a fault of this node prevents the lookup, or if the name has several owners. A model
+    /// that is unknown, offline or denied has no rows.
     pub async fn servers_of(&self, model: &str) -> Result<Vec<ModelRow>, Failure> {
-        let lookup = async { self.0.directory.servers(self.address(model)?, true).await };
-        let servers = match lookup.await {
-            Ok(servers) => servers,
+        let address = match self.address(model) {
+            Ok(address) => address,
             Err(failure) if failure.code == FailureCode::Internal => return Err(failure),
+            Err(_) => return Ok(Vec::new()),
+        };
+        let servers = match Box::pin(self.0.directory.servers(address, true)).await {
+            Ok(servers) => servers,
+            Err(failure)
+                if matches!(failure.code, FailureCode::Internal | FailureCode::Invalid) =>
+            {
+                return Err(failure);
+            }
             Err(failure) => {
                 tracing::debug!(%failure, "a model has no reachable server");
                 return Ok(Vec::new());
@@ -330,7 +353,7 @@ impl Models {
                 "there is no node {host}; `mesh30k model list --json` has the hosts"
             )));
         };
-        if matches!(address.owners, Owners::Only(owner) if owner != node.account) {
+        if !address.owners.admits(host, node.account) {
             return Err(Failure::invalid(format!(
                 "node {host} has another owner than the model's name says; leave out one of them"
             )));
@@ -356,27 +379,89 @@ impl Models {
 
     /// Parses a model's address. In a private mesh, a member's name can stand for its account.
     fn address(&self, model: &str) -> Result<ModelAddress, Failure> {
-        let mut address = model.to_owned();
-        if let Some((id, owner)) = model.rsplit_once('@') {
-            let members = self
-                .0
-                .context
-                .services
-                .ledger
-                .reader()
-                .read(|state| query::members(state))?;
-            if let Some(member) = members
-                .iter()
-                .find(|member| member.name.to_string() == owner)
-            {
-                address = format!("{id}@{}", member.account);
-            }
-        }
-        address.parse().map_err(|_| {
+        let (id, owners) = match self.split_owners(model)? {
+            Some((id, query)) => match (query.owner, query.pool) {
+                (Some(owner), _) => (id, Owners::Only(owner)),
+                (None, Some(Pool::Listed(hosts))) => (id, Owners::Listed(hosts)),
+                (None, _) => (id, Owners::Any),
+            },
+            None => (model, Owners::Default),
+        };
+        let name = agent_name_of(id).map_err(|_| {
             Failure::invalid(format!(
                 "a model's name has 1 to {MODEL_ID_BYTES_MAX} bytes and no control characters"
             ))
-        })
+        })?;
+        Ok(ModelAddress { name, owners })
+    }
+
+    /// Returns the model's own name and a query with its owners, if `model` ends in any.
+    fn split_owners<'a>(&self, model: &'a str) -> Result<Option<(&'a str, AgentQuery)>, Failure> {
+        let Some((id, owners)) = model.rsplit_once('@') else {
+            return Ok(None);
+        };
+
+        // A model's own name may contain `@`, as in `@cf/meta/llama`, but no list.
+        let is_list = owners.contains(',');
+        let list = match owners.parse::<OwnerList>() {
+            Ok(list) => list,
+            Err(error) if is_list => return Err(Failure::invalid(error.to_string())),
+            Err(_) => return Ok(None),
+        };
+        match self
+            .0
+            .context
+            .with_owners(AgentQuery::default(), Some(&list))
+        {
+            Ok(query) => Ok(Some((id, query))),
+            Err(TaskError::NotFound(_)) if !is_list => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Replaces the members after the `@` of a model with their accounts.
+    pub(crate) fn with_accounts(&self, model: &str) -> String {
+        let Some((models, owners)) = model.split_once('@') else {
+            return model.to_owned();
+        };
+        let mut accounts = Vec::new();
+        for word in owners.split(',') {
+            let member = word.parse().ok().map(Owner::Member);
+            match member.map(|member| self.0.context.account_of(&member)) {
+                Some(Ok(account)) => accounts.push(account.to_string()),
+                Some(Err(_)) | None => accounts.push(word.to_owned()),
+            }
+        }
+        format!("{models}@{}", accounts.join(","))
+    }
+
+    /// Applies the rule for short names to the servers of a private mesh. Removes each server that
+    /// its name does not stand for. If a name has several owners, its servers stay, and the result
+    /// has an address for each of them.
+    pub(crate) async fn tell_apart(&self, rows: &mut Vec<ModelRow>) -> BTreeMap<AgentId, String> {
+        let services = &self.0.context.services;
+        let mut addresses = BTreeMap::new();
+        if !services.kind().is_membership_closed() {
+            return addresses;
+        }
+
+        let names: BTreeSet<AgentName> = rows.iter().map(|row| row.name).collect();
+        for name in names {
+            match Box::pin(self.0.directory.hosts_of(name)).await {
+                Ok(Some(hosts)) => rows.retain(|row| row.name != name || hosts.contains(&row.host)),
+                Err(TaskError::Conflict(_)) => {
+                    let permanent = self.0.directory.permanent_hosts();
+                    rows.retain(|row| row.name != name || permanent.contains(&row.host));
+                    for row in rows.iter().filter(|row| row.name == name) {
+                        let owner = services.name_of(row.host);
+                        addresses.insert(row.agent, format!("{}@{owner}", row.model.id));
+                    }
+                }
+                // A call to the name reports the error.
+                Ok(None) | Err(_) => {}
+            }
+        }
+        addresses
     }
 }
 

@@ -39,7 +39,7 @@ enum Kind {
 }
 
 /// The protected files. `*` matches any part of a file name.
-const PROTECTED: [(&str, Kind); 22] = [
+const PROTECTED: [(&str, Kind); 23] = [
     ("store_id", Kind::Key),
     ("keys/*.key", Kind::Key),
     ("checkpoints/own/*", Kind::Exact),
@@ -48,6 +48,7 @@ const PROTECTED: [(&str, Kind); 22] = [
     ("halted.json", Kind::OptionalJson),
     ("kept_members.json", Kind::Json),
     ("models.json", Kind::Json),
+    ("named_members.json", Kind::Json),
     ("network.json", Kind::Json),
     ("attached/agents.json", Kind::Json),
     ("attached/contexts.json", Kind::Json),

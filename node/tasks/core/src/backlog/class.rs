@@ -100,7 +100,9 @@ impl Class {
                 (encode(&needs), encode(&native.requirements()))
             }
             Program::Agent(_) => {
-                let query = submission.agents.map(|agents| (agents.name, agents.owner));
+                let query = submission
+                    .agents
+                    .map(|agents| (agents.name, agents.owner, agents.listed_hosts()));
                 // A call with a deadline has its own reservation, so that it does not wait for a
                 // whole batch.
                 let has_deadline = options.timeout_ms.is_some();

@@ -1,7 +1,8 @@
 //! Whose native jobs the owner of a host has agreed to run: the meaning of the setting
 //! `native.allow`.
 
-use mesh30k_agents_core::{AllowList, Allowed};
+use std::collections::BTreeMap;
+
 use mesh30k_ledger::features::members::MemberRecord;
 use mesh30k_ledger::types::{AccountId, MemberName};
 use mesh30k_types::failure::Failure;
@@ -11,41 +12,42 @@ const ALL_MEMBERS: &str = "all";
 
 /// Checks that `allow` covers the account `requester` on a host of the account `owner`.
 ///
-/// `member` is the requester's record in a private mesh. A public network has no members, so only
-/// accounts match there. A temporary member's name never matches, because its token lets it join
-/// again under any free name.
+/// `named` has the accounts to which the names in `allow` are bound. `member` is the requester's
+/// record in a private mesh. A public network has no members, so only accounts match there.
 ///
 /// # Errors
 /// Returns a refusal that says what the owner can set.
 pub fn check(
     allow: &[String],
+    named: &BTreeMap<MemberName, AccountId>,
     owner: &AccountId,
     requester: &AccountId,
     member: Option<&MemberRecord>,
 ) -> Result<(), Failure> {
-    let name = member
-        .filter(|member| !member.is_temporary)
-        .map(|member| &member.name);
-    let resolve = |entry: &String| match member {
-        Some(_) if entry == ALL_MEMBERS || name.is_some_and(|name| entry == name.as_str()) => {
-            Some(*requester)
-        }
-        _ => entry.parse().ok(),
-    };
-
-    let callers = allow
-        .iter()
-        .filter_map(resolve)
-        .map(Allowed::Account)
-        .collect();
-    if AllowList(callers).allows(owner, requester) {
+    let account = requester.to_string();
+    if requester == owner
+        || named.values().any(|named| named == requester)
+        || allow
+            .iter()
+            .any(|entry| entry.parse().ok() == Some(*requester))
+        || member.is_some() && allow.iter().any(|entry| entry == ALL_MEMBERS)
+    {
         return Ok(());
     }
 
-    let entry = name.map_or_else(|| requester.to_string(), MemberName::to_string);
+    // No name is bound to a temporary member, because its token lets it join under any free name.
+    let name = member
+        .filter(|member| !member.is_temporary)
+        .map(|member| &member.name);
+    let entry = name.map_or(account, MemberName::to_string);
+    let remedy = if name.is_some_and(|name| named.contains_key(name)) {
+        format!("\"{entry}\" in `native.allow` is an earlier member; its owner can set it again")
+    } else {
+        format!("its owner can add \"{entry}\" to `native.allow`")
+    };
     Err(Failure::declined(format!(
-        "the host does not allow native jobs from {entry}; its owner can add \"{entry}\" to \
-         `native.allow` with `mesh30k node config set`, and restart the node"
+        "the host does not allow native jobs from {entry}; {remedy} with `mesh30k node config \
+         set`, and restart the node"
     )))
 }
 
@@ -72,6 +74,20 @@ mod tests {
         }
     }
 
+    fn allows(entry: &str, bound: Option<AccountId>, member: Option<&MemberRecord>) -> bool {
+        let named = BTreeMap::from_iter(bound.map(|account| (ada().name, account)));
+        check(&[entry.to_owned()], &named, &OWNER, &REQUESTER, member).is_ok()
+    }
+
+    #[test]
+    fn name_covers_only_the_member_to_which_it_is_bound() {
+        let bindings = [Some(REQUESTER), Some(AccountId([3; 20])), None];
+        assert_eq!(
+            bindings.map(|bound| allows("ada", bound, Some(&ada()))),
+            [true, false, false]
+        );
+    }
+
     #[test]
     fn temporary_member_gains_nothing_by_its_name() {
         let member = MemberRecord {
@@ -79,24 +95,18 @@ mod tests {
             ..ada()
         };
         let entries = ["ada".to_owned(), "all".to_owned(), REQUESTER.to_string()];
-        let allowed =
-            entries.map(|entry| check(&[entry], &OWNER, &REQUESTER, Some(&member)).is_ok());
+        let allowed = entries.map(|entry| allows(&entry, None, Some(&member)));
         assert_eq!(allowed, [false, true, true]);
     }
 
     #[test]
     fn names_and_all_apply_only_to_members() {
         let ada = ada();
-        let allows = |entry: &str| {
-            [Some(&ada), None]
-                .map(|member| check(&[entry.to_owned()], &OWNER, &REQUESTER, member).is_ok())
-        };
+        let allows = |entry: &str| [Some(&ada), None].map(|member| allows(entry, None, member));
         assert_eq!(allows("all"), [true, false]);
-        assert_eq!(allows("ada"), [true, false]);
         assert_eq!(allows(&REQUESTER.to_string()), [true, true]);
-        for other in ["bob", "anyone", "", &OWNER.to_string()] {
+        for other in ["ada", "bob", "anyone", "", &OWNER.to_string()] {
             assert_eq!(allows(other), [false, false], "{other}");
         }
-        assert!(check(&[], &OWNER, &REQUESTER, Some(&ada)).is_err());
     }
 }

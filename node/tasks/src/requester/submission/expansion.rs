@@ -142,7 +142,10 @@ async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Targets
         .map(|record| (record.host, record.agent, record.name));
 
     // The search leaves this node out, because its own agents are known without the registry.
-    let includes_own = query.owner.is_none_or(|owner| owner == services.account());
+    let includes_own = request
+        .hosts
+        .as_ref()
+        .is_none_or(|hosts| hosts.contains(&me));
     let rows = services
         .attached
         .callable_rows()

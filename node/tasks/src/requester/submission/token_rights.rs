@@ -35,8 +35,8 @@ pub(crate) fn check_program(submitter: Caller, program: &Program) -> Result<(), 
     )))
 }
 
-/// Checks that a token may submit `spec`, and sets the task's spending limit. Returns the token's
-/// name, unless an attached agent is calling.
+/// Checks that a token may submit `spec`, and sets the task's spending limit and the names of its
+/// caches. Returns the token's name, unless an attached agent is calling.
 pub(crate) fn authorize(
     services: &Services,
     token: TokenId,
@@ -52,6 +52,12 @@ pub(crate) fn authorize(
             .all(|agent| Tokens::of_agent(agent.name) != token)
     {
         return Err(TokenError::Unknown.into());
+    }
+
+    if let Program::Native(program) = &mut spec.program {
+        for cache in &mut program.caches {
+            cache.name = services.tokens.cache_name(token, &cache.name);
+        }
     }
 
     let is_native = matches!(spec.program, Program::Native(_));

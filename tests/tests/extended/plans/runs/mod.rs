@@ -57,7 +57,7 @@ impl Scene {
         // `agent attach` exits if its node dies before the trial has ended.
         let witness = user.start(
             "attach",
-            &format!("agent attach witness --trial-input probe {WITNESS}"),
+            &format!("agent attach witness --allow anyone --trial-input probe {WITNESS}"),
         );
         witness.wait_for("took");
         Self {

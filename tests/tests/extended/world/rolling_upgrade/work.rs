@@ -41,7 +41,7 @@ fn equip(host: &Site) -> StandIn {
     let name = host.name;
     fs::write(host.shell.home().join("gate.sh"), GATE).unwrap();
     host.run(&format!(
-        "agent attach gate-{name} --save --no-trial -- sh gate.sh"
+        "agent attach gate-{name} --allow anyone --save --no-trial -- sh gate.sh"
     ));
 
     let server = StandIn::start(&host.shell, &format!("--model tiny-{name}"));
