@@ -12,6 +12,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_types::agent_name::AgentName;
 
 use crate::exit::UsageError;
+use crate::member_names::owners_of;
 use crate::render::Output;
 use crate::session::Session;
 
@@ -169,13 +170,13 @@ impl Partners {
             .map(|name| Partner::Model { name })
             .collect();
         if let Some(text) = &self.agent {
-            let (name, owner) = match text.split_once('@') {
-                Some((name, owner)) => (name, Some(owner)),
-                None => (text.as_str(), None),
-            };
-            let name = AgentAddress {
-                name: name.parse()?,
-                owner: owner.map(|text| session.account(text)).transpose()?,
+            // The conversation keeps accounts, because a later member can take a name.
+            let name = match text.split_once('@') {
+                Some((name, owners)) => AgentAddress {
+                    name: name.parse()?,
+                    owners: Some(owners_of(session, owners)?),
+                },
+                None => text.parse()?,
             };
             partners.push(Partner::Agent {
                 name,

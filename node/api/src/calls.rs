@@ -12,10 +12,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+pub use mesh30k_agents_core::names::OwnerList;
+use mesh30k_agents_core::names::OwnerListError;
 use mesh30k_agents_core::payload::{self, PayloadError};
 use mesh30k_agents_core::{LeaseId, Usage};
 use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AccountId, AddressError, AgentId, Hash, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, TxId, Uftns};
 use mesh30k_types::agent_name::{AgentName, NameError};
 use mesh30k_types::failure::FailureCode;
 use schemars::JsonSchema;
@@ -99,12 +101,13 @@ pub struct ProgramOutput {
     pub files: BTreeMap<String, Content>,
 }
 
-/// An agent's name with an optional owner, written as `name` or `name@account`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// An agent's name with optional owners, written as `name`, `name@ben`, `name@ben,cyd` or `name@*`.
+/// An owner is a member's name or an account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
 pub struct AgentAddress {
     pub name: AgentName,
-    pub owner: Option<AccountId>,
+    pub owners: Option<OwnerList>,
 }
 
 /// The reason why a text is not an [`AgentAddress`].
@@ -112,11 +115,8 @@ pub struct AgentAddress {
 pub enum AgentAddressError {
     #[error(transparent)]
     Name(#[from] NameError),
-    #[error("invalid account after `{name}@`: {error}")]
-    Owner {
-        name: AgentName,
-        error: AddressError,
-    },
+    #[error(transparent)]
+    Owners(#[from] OwnerListError),
 }
 
 /// Response to `POST /v1/calls` and `GET /v1/calls/{id}`.
@@ -212,15 +212,13 @@ impl FromStr for AgentAddress {
     type Err = AgentAddressError;
 
     fn from_str(text: &str) -> Result<Self, AgentAddressError> {
-        let (name, owner) = match text.split_once('@') {
-            Some((name, owner)) => (name, Some(owner)),
+        let (name, owners) = match text.split_once('@') {
+            Some((name, owners)) => (name, Some(owners)),
             None => (text, None),
         };
-        let name = name.parse::<AgentName>()?;
-        let owner = owner.map(str::parse::<AccountId>).transpose();
         Ok(Self {
-            name,
-            owner: owner.map_err(|error| AgentAddressError::Owner { name, error })?,
+            name: name.parse()?,
+            owners: owners.map(str::parse::<OwnerList>).transpose()?,
         })
     }
 }
@@ -241,8 +239,8 @@ impl From<AgentAddress> for String {
 
 impl fmt::Display for AgentAddress {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.owner {
-            Some(owner) => write!(formatter, "{}@{owner}", self.name),
+        match &self.owners {
+            Some(owners) => write!(formatter, "{}@{owners}", self.name),
             None => write!(formatter, "{}", self.name),
         }
     }
@@ -253,21 +251,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn address_has_an_optional_owner() {
+    fn address_has_optional_owners() {
         let account = AccountId([7; 20]);
-        for (text, owner) in [
-            ("poet".to_owned(), None),
-            (format!("poet@{account}"), Some(account)),
+        for text in [
+            "poet",
+            "poet@*",
+            "poet@ben,cyd",
+            &format!("poet@{account}"),
+            &format!("poet@ben,{account}"),
         ] {
             let address: AgentAddress = text.parse().unwrap();
-            assert_eq!(
-                (address.name.as_str(), address.owner, address.to_string()),
-                ("poet", owner, text)
-            );
+            assert_eq!(address.name.as_str(), "poet");
+            assert_eq!(address.to_string(), text);
         }
         for invalid in [
             "poet@",
-            "poet@alice",
+            "poet@ben,",
+            "poet@ben,*",
+            "poet@a,b,c,d,e,f,g,h,i",
             &format!("@{account}"),
             &format!("poet@{account}@{account}"),
         ] {

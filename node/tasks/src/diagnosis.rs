@@ -22,9 +22,15 @@ pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>,
         .ledger
         .reader()
         .read(|state| query::members(state))?;
+    let bound = services.named_members.accounts();
     let names: Vec<&str> = members
         .iter()
         .filter(|it| !it.is_temporary)
+        .filter(|it| {
+            bound
+                .get(&it.name)
+                .is_none_or(|account| *account == it.account)
+        })
         .map(|it| it.name.as_str())
         .collect();
 

@@ -49,7 +49,7 @@ impl MemberTurn<'_> {
             self.send(TurnEvent::Answered(answer.clone())).await;
             return Ok(());
         }
-        match self.member(&state)?.partner {
+        match self.member(&state)?.partner.clone() {
             Partner::Model { .. } => self.ask_model(budget, cut).await,
             Partner::Agent { name, host } => self.ask_agent(&state, name, host).await,
         }

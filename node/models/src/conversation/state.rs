@@ -168,12 +168,12 @@ impl Conversation {
             let Partner::Agent {
                 name: wanted,
                 host: None,
-            } = *partner
+            } = &*partner
             else {
                 continue;
             };
             let is_same =
-                |other: &Partner| matches!(other, Partner::Agent { name, .. } if *name == wanted);
+                |other: &Partner| matches!(other, Partner::Agent { name, .. } if name == wanted);
             if let Some(index) = current.iter().position(is_same) {
                 *partner = current.remove(index);
             }

@@ -160,7 +160,7 @@ async fn answer(
 
     let choice = summary.completion.choices.first();
     let is_cut_off = choice.is_some_and(|it| it.finish_reason.as_deref() == Some("length"));
-    if is_cut_off && call.arguments.get("max_tokens").is_none() {
+    if is_cut_off && !call.arguments.contains_key("max_tokens") {
         return Err(Failure::failed(format!(
             "the answer was cut off by the default limit of {MAX_TOKENS_DEFAULT} tokens, or by the \
              model's context size; set `max_tokens`"

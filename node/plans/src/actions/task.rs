@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 
 use mesh30k_agents_core::ToolCall;
+use mesh30k_api::agents::AttachedRow;
 use mesh30k_api::calls::AgentAddress;
 use mesh30k_blobs::BlobLease;
 use mesh30k_ledger::types::Hash;
@@ -78,7 +79,10 @@ pub(crate) fn spec(
         (Some(Kind::Native), _) => {
             Program::Native(native::program(arguments, variables(services, arguments)?))
         }
-        (_, Some(tool)) => agent(&format!("{}@{}", tool.agent, services.tasks.account()))?,
+        (_, Some(tool)) => {
+            let address = format!("{}@{}", tool.agent, services.tasks.account());
+            Program::Agent(agent_query(services, &address)?)
+        }
         _ => plain_agent(services, arguments.word("agent").unwrap_or_default())?,
     };
     let parts = calls
@@ -236,37 +240,41 @@ fn failure(call: &Call, exit: &Exit, stderr: &str) -> Failure {
     })
 }
 
-pub(crate) fn parse_address(address: &str) -> Result<AgentAddress, Failure> {
-    address
+/// Returns the agents that the argument `agent` selects.
+pub(crate) fn agent_query(services: &Services, address: &str) -> Result<AgentQuery, Failure> {
+    let AgentAddress { name, owners } = address
         .parse()
-        .map_err(|error| Failure::invalid(format!("argument `agent`: {error}")))
+        .map_err(|error| Failure::invalid(format!("argument `agent`: {error}")))?;
+    let query = AgentQuery {
+        name: Some(name),
+        ..AgentQuery::default()
+    };
+    let context = services.tasks.context();
+    Ok(context.with_owners(query, owners.as_ref())?)
 }
 
-fn agent(address: &str) -> Result<Program, Failure> {
-    let AgentAddress { name, owner } = parse_address(address)?;
-    Ok(Program::Agent(AgentQuery {
-        skill: None,
-        name: Some(name),
-        owner,
-        pool: None,
-    }))
+/// Returns the agent of this node that a query for a name selects, if any.
+pub(crate) fn own_agent(services: &Services, query: AgentQuery) -> Option<AttachedRow> {
+    let is_listed = query
+        .listed_hosts()
+        .is_none_or(|hosts| hosts.contains(&services.mesh.me()));
+    let mut rows = services.attached.callable_rows().into_iter();
+    rows.find(|row| {
+        is_listed && Some(row.name) == query.name && query.owner.is_none_or(|it| it == row.owner)
+    })
 }
 
 /// Returns the program for `agent.ask`. It rejects this node's MCP servers, because the input text
 /// could otherwise select a tool that is denied or was not approved.
 fn plain_agent(services: &Services, address: &str) -> Result<Program, Failure> {
-    let AgentAddress { name, owner } = parse_address(address)?;
-    let mut own = services
-        .attached
-        .callable_rows()
-        .into_iter()
-        .filter(|row| owner.is_none_or(|it| it == row.owner));
-    if own.any(|row| row.name == name && row.tools > 0) {
+    let query = agent_query(services, address)?;
+    if let Some(row) = own_agent(services, query).filter(|row| row.tools > 0) {
         return Err(Failure::forbidden(format!(
-            "{name} is an MCP server; call its tools as actions, see `mesh30k plan actions`"
+            "{} is an MCP server; call its tools as actions, see `mesh30k plan actions`",
+            row.name
         )));
     }
-    agent(address)
+    Ok(Program::Agent(query))
 }
 
 fn wasm_program(

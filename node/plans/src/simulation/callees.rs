@@ -2,7 +2,6 @@
 //! advertise.
 
 use mesh30k_agents_core::token_price;
-use mesh30k_api::calls::AgentAddress;
 use mesh30k_ledger::features::carbon::carbon_ug;
 use mesh30k_ledger::types::{NodeId, Skill, Uftns};
 use mesh30k_models::CallLoad;
@@ -11,7 +10,6 @@ use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_tasks_core::schedule::Candidate;
-use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_types::failure::Failure;
 
 use super::market::{Market, add};
@@ -67,24 +65,11 @@ async fn agent(
     address: &str,
     calls: &[Call],
 ) -> Result<Estimate, Failure> {
-    let AgentAddress { name, owner } = task::parse_address(address)?;
-    let mut own = services
-        .attached
-        .callable_rows()
-        .into_iter()
-        .filter(|row| row.is_present);
-    let own = own.find(|row| row.name == name && owner.is_none_or(|owner| owner == row.owner));
+    let query = task::agent_query(services, address)?;
+    let own = task::own_agent(services, query).filter(|row| row.is_present);
     let (skill, rate) = match &own {
         Some(row) => (row.skill, Uftns::ZERO),
-        None => {
-            let query = AgentQuery {
-                skill: None,
-                name: Some(name),
-                owner,
-                pool: None,
-            };
-            services.tasks.agent_price(query).await?
-        }
+        None => services.tasks.agent_price(query).await?,
     };
 
     let host = Candidate {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mesh30k_api::calls::{AgentAddress, CallProgram, CallRequest, Content};
+use mesh30k_api::calls::{AgentAddress, CallProgram, CallRequest, Content, OwnerList};
 use mesh30k_api::mesh::{FindParams, FoundRow};
 use mesh30k_api::routes;
 use mesh30k_api::status::Status;
@@ -217,7 +217,7 @@ async fn find_agent(
     node: &ToolApi,
     address: AgentAddress,
 ) -> Result<Option<AgentAddress>, ToolError> {
-    if address.owner.is_some() {
+    if address.owners.is_some() {
         return Ok(Some(address));
     }
 
@@ -235,8 +235,8 @@ async fn find_agent(
     let status: Status = node.call(routes::STATUS).await?;
     let own = agents.iter().find(|row| Some(row.host) == status.node);
     Ok(own.map(|row| AgentAddress {
-        owner: Some(row.owner),
-        ..address
+        name: address.name,
+        owners: Some(OwnerList::only(row.owner)),
     }))
 }
 

@@ -24,8 +24,8 @@ use crate::error::ToolError;
 pub(super) struct Ask {
     /// The complete prompt. The agent receives no other context.
     question: String,
-    /// An agent name from `find`, or `name@account` to require an owner. Defaults to the cheapest
-    /// language model. The name `council` asks several models, as the tool `council` does.
+    /// An agent name from `find`, or `name@owner` if several owners use it. Defaults to the
+    /// cheapest language model. The name `council` asks several models, as the tool `council` does.
     agent: Option<String>,
     /// Idempotency key: any unique string. A repeated call with the same key returns the first
     /// call's result at no cost.
@@ -77,7 +77,7 @@ impl Tool for Ask {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Submit {
-    /// An agent name from `find`, or `name@account` to require an owner.
+    /// An agent name from `find`, or `name@owner` if several owners use it.
     #[schemars(with = "String")]
     agent: AgentAddress,
     /// The complete input. The agent receives no other context.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mesh30k_api::calls::{AgentAddress, CallRequest, CallState};
+use mesh30k_api::calls::{AgentAddress, CallRequest, CallState, OwnerList};
 use mesh30k_models::conversation::{AgentCall, AgentReply};
 use mesh30k_tasks::{Task, TaskError};
 
@@ -18,7 +18,7 @@ const POLL: Duration = Duration::from_secs(20);
 /// Runs one turn as a task, or waits for the task of an earlier attempt. The task's timeout bounds
 /// the wait.
 pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<AgentReply, ApiError> {
-    let name = call.name;
+    let name = call.name.clone();
     let host = call.host;
     let explain = |mut error: ApiError| {
         if let Some(host) = host {
@@ -78,11 +78,15 @@ async fn submit(
 ) -> Result<Task, ApiError> {
     let roster = state.ledger().reader().roster();
     // Name the owner. Otherwise an agent with the same name on this node would be preferred.
-    let owner = name
-        .owner
-        .or_else(|| Some(roster.nodes.get(&host?)?.record.account));
+    let owner = host.and_then(|host| roster.nodes.get(&host));
+    let owners = name
+        .owners
+        .or(owner.map(|node| OwnerList::only(node.record.account)));
     let request = CallRequest {
-        agent: Some(AgentAddress { owner, ..name }),
+        agent: Some(AgentAddress {
+            name: name.name,
+            owners,
+        }),
         input,
         ..CallRequest::default()
     };

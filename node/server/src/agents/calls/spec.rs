@@ -1,7 +1,7 @@
 //! Builds the task for a call.
 
 use mesh30k_agents_core::INPUT_BYTES_MAX;
-use mesh30k_api::calls::CallRequest;
+use mesh30k_api::calls::{CallRequest, OwnerList};
 use mesh30k_api::tasks::{AgentQuery, PartSpec, Prefer, Program, TaskOptions, TaskSpec};
 use mesh30k_home::tokens::TokenId;
 use mesh30k_ledger::query::{self, needed_reserve};
@@ -26,6 +26,8 @@ const PROGRAM_COST_MAX: Uftns = Uftns::ftns(1);
 /// The work that a call asks for.
 pub(super) struct Work {
     program: Program,
+    /// What the caller has written after the agent's name.
+    owners: Option<OwnerList>,
     stdin: BlobRef,
     /// The contents of all blobs that the work names.
     blobs: Vec<Vec<u8>>,
@@ -57,23 +59,19 @@ impl Work {
                 );
                 return Err(ApiError::too_large(reason));
             }
-            None => {
-                let name = agent.map(|agent| agent.name);
-                let owner = agent.and_then(|agent| agent.owner);
-                (
-                    Program::Agent(AgentQuery {
-                        skill,
-                        name,
-                        owner,
-                        pool: None,
-                    }),
-                    vec![input.into_bytes()],
-                )
-            }
+            None => (
+                Program::Agent(AgentQuery {
+                    skill,
+                    name: agent.as_ref().map(|agent| agent.name),
+                    ..AgentQuery::default()
+                }),
+                vec![input.into_bytes()],
+            ),
         };
 
         Ok(Self {
             program,
+            owners: agent.and_then(|agent| agent.owners),
             stdin: BlobRef::of(blobs.first().map_or(&[], Vec::as_slice)),
             blobs,
         })
@@ -83,7 +81,18 @@ impl Work {
     /// reuse of an idempotency key for another request. Comparing whole tasks would not work,
     /// because prices change between retries.
     pub(super) fn part_name(&self) -> String {
-        let json = serde_json::to_vec(&(&self.program, self.stdin)).unwrap_or_default();
+        let mut program = self.program.clone();
+        let mut owners = String::new();
+        if let (Program::Agent(query), Some(list)) = (&mut program, &self.owners) {
+            // Stored calls have a single account in their query.
+            query.owner = list.account();
+            if query.owner.is_none() {
+                owners = list.to_string();
+            }
+        }
+
+        let mut json = serde_json::to_vec(&(&program, self.stdin)).unwrap_or_default();
+        json.extend(owners.bytes());
         format!("request {}", Hash::of(&json).short())
     }
 
@@ -111,6 +120,7 @@ impl Work {
                 query
                     .check()
                     .map_err(|error| ApiError::bad_request(error.to_string()))?;
+                *query = tasks.context().with_owners(*query, self.owners.as_ref())?;
                 let (skill, unit_price) = tasks.agent_price(*query).await?;
                 query.skill = Some(skill);
 

@@ -271,7 +271,8 @@ impl Context {
 
     /// Returns the error for a name with several owners.
     pub(super) fn refusal(&self, name: AgentName, Ambiguous(owners): &Ambiguous) -> TaskError {
-        let pair: Vec<String> = owners.iter().take(2).map(|it| self.label(*it)).collect();
+        let mut pair = self.labels(owners);
+        pair.truncate(2);
         let who = if self.services.kind().is_membership_closed() {
             "members"
         } else {
@@ -288,12 +289,16 @@ impl Context {
 
     /// Lists some of the owners of a name, as the user would write them.
     fn full_names(&self, name: AgentName, owners: &BTreeSet<AccountId>) -> String {
-        let names: Vec<_> = owners
-            .iter()
-            .take(CHOICES_MAX)
-            .map(|owner| format!("{name}@{}", self.label(*owner)))
-            .collect();
+        let labels = self.labels(owners).into_iter();
+        let names: Vec<_> = labels.map(|owner| format!("{name}@{owner}")).collect();
         names.join(", ")
+    }
+
+    fn labels(&self, owners: &BTreeSet<AccountId>) -> Vec<String> {
+        let shown = owners.iter().take(CHOICES_MAX);
+        let mut labels: Vec<String> = shown.map(|owner| self.label(*owner)).collect();
+        labels.sort();
+        labels
     }
 
     /// Returns a member's name, or else the account.
