@@ -205,8 +205,8 @@ impl Layer {
             }
         }
 
-        // Python itself looks for the last two.
-        let ignored = ["__pycache__", "sitecustomize", "usercustomize"];
+        // pip comes with Python, and Python itself looks for the last two.
+        let ignored = ["__pycache__", "pip", "sitecustomize", "usercustomize"];
         modules.retain(|name| is_identifier(name) && !ignored.contains(&name.as_str()));
         modules
     }
