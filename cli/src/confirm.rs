@@ -20,7 +20,13 @@ pub(crate) fn is_confirmed(question: &str) -> Result<bool> {
     for line in lines {
         note(line);
     }
-    mesh30k_terminal::prompt(&format!("{last_line} [y/N] "));
+    let answer = ask(&format!("{last_line} [y/N] "))?;
+    Ok(["y", "yes"].contains(&answer.to_lowercase().as_str()))
+}
+
+/// Prints `prompt` on stderr, and returns the trimmed reply. It is empty at the end of the input.
+pub(crate) fn ask(prompt: &str) -> Result<String> {
+    mesh30k_terminal::prompt(prompt);
     let mut answer = String::new();
     if io::stdin()
         .read_line(&mut answer)
@@ -29,5 +35,5 @@ pub(crate) fn is_confirmed(question: &str) -> Result<bool> {
     {
         note("");
     }
-    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+    Ok(answer.trim().to_owned())
 }

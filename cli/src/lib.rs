@@ -36,6 +36,7 @@ mod published;
 mod render;
 mod say;
 mod screen;
+mod sending;
 mod session;
 mod shell;
 mod signal;

@@ -1,10 +1,15 @@
 //! `mesh30k run`: submits a task and prints its output. The `task` module implements the steps.
 
+use std::env;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
 use anyhow::Result;
 use clap::Args;
 
 use super::task::request::Request;
 use super::task::run::{like_program, run};
+use crate::exit::ExitCode;
 use crate::render::Output;
 use crate::session::Session;
 
@@ -40,7 +45,18 @@ impl Run {
     pub(crate) fn run(mut self, session: &Session) -> Result<Output> {
         like_program(|| {
             self.request.infer_environment()?;
-            run(session, self.request.prepare(session)?)
+            let mut task = self.request.prepare(session)?;
+            let unsent = std::mem::take(&mut task.unsent);
+            let (client, id) = task.handle();
+
+            let code = run(session, task)?;
+            let has_failed = code != 0 && code != ExitCode::Interrupted as u8;
+            if has_failed && unsent.follow_up(&client, &id)? {
+                // A new process has none of the first run's signal handlers and listeners.
+                let mut again = Command::new(env::current_exe()?);
+                return Err(again.args(env::args_os().skip(1)).exec().into());
+            }
+            Ok(code)
         })
     }
 }

@@ -23,6 +23,7 @@ pub(super) mod input;
 mod limits;
 mod list;
 mod logs;
+mod manifest;
 pub(crate) mod pending_payments;
 pub(super) mod quantity;
 mod quote;
@@ -162,6 +163,9 @@ pub(crate) enum Task {
         after_help = "Example: mesh30k task environment --python .venv/bin/python"
     )]
     Environment(environment::Describe),
+    /// Print what stays on this machine if a directory is sent, as JSON. The Python SDK runs this.
+    #[command(hide = true, after_help = "Example: mesh30k task manifest data")]
+    Manifest(manifest::ShowManifest),
 }
 
 /// Selects a task.
@@ -209,7 +213,7 @@ impl Task {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if !matches!(
             self,
-            Self::Collect { .. } | Self::Unpack(_) | Self::Environment(_)
+            Self::Collect { .. } | Self::Unpack(_) | Self::Environment(_) | Self::Manifest(_)
         ) {
             collector::revive(session);
         }
@@ -230,6 +234,7 @@ impl Task {
             Self::Retry(retry) => like_program(|| retry.run(session)),
             Self::Prove(task) => prove(session, &task),
             Self::Environment(describe) => describe.run(session),
+            Self::Manifest(manifest) => manifest.run(),
             Self::Unpack(unpack) => unpack.run(),
             Self::Collect { inbox } => collector::run(session, inbox).map(|()| Output::empty()),
         }

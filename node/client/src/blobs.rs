@@ -27,6 +27,7 @@ use ureq::http::StatusCode;
 use ureq::{AsSendBody, SendBody};
 
 pub use self::directory::{Candidate, Directory, LocalEntry, LocalTree, Selection};
+pub(crate) use self::directory::{is_executable, modified_ns};
 use crate::{ApiClient, ClientError, in_parallel};
 
 /// Maximum number of blobs per request that asks which ones the node lacks.
@@ -129,17 +130,17 @@ impl ApiClient {
             .map(|()| blob)
     }
 
-    /// Stores a directory with all its files, and returns the name of its listing.
-    ///
-    /// Of the metadata, only the executable bit is stored. A symbolic link is stored as a copy of
-    /// its target.
+    /// Stores the `files` of a directory, and returns the name of their listing. Of the metadata,
+    /// only the executable bit is stored.
     ///
     /// # Errors
-    /// Also fails for a special file, a name that is not UTF-8, and a link that leads out of the
-    /// directory or in a cycle.
-    pub fn put_blob_directory(&self, path: &Path) -> Result<BlobRef, ClientError> {
-        let directory = Directory::read(path, &Selection::default())?;
-        let tree = Tree::new(self.put_blob_files(&directory.entries)?).map_err(file_error(path))?;
+    /// Same as [`Self::put_blob_file`].
+    pub fn put_blob_directory(
+        &self,
+        dir: &Path,
+        files: &LocalTree,
+    ) -> Result<BlobRef, ClientError> {
+        let tree = Tree::new(self.put_blob_files(files)?).map_err(file_error(dir))?;
         self.put_blob_bytes(&tree.to_bytes())
     }
 
@@ -338,17 +339,20 @@ impl ApiClient {
     }
 }
 
-/// Returns the name that a file or directory would have as a blob, without storing it.
+/// Returns the name that [`ApiClient::put_blob_directory`] would, without storing anything.
 ///
 /// # Errors
-/// Fails if it cannot be read, or like [`ApiClient::put_blob_directory`].
+/// Fails if a file cannot be read.
+pub fn directory_ref(dir: &Path, files: &LocalTree) -> Result<BlobRef, ClientError> {
+    let tree = Tree::new(without_times(hash_entries(files)?)).map_err(file_error(dir))?;
+    Ok(BlobRef::of(&tree.to_bytes()))
+}
+
+/// Returns the name that a file would have as a blob, without storing it.
+///
+/// # Errors
+/// Fails if it cannot be read.
 pub fn blob_ref(path: &Path) -> Result<BlobRef, ClientError> {
-    if path.is_dir() {
-        let directory = Directory::read(path, &Selection::default())?;
-        let tree = Tree::new(without_times(hash_entries(&directory.entries)?))
-            .map_err(file_error(path))?;
-        return Ok(BlobRef::of(&tree.to_bytes()));
-    }
     File::open(path)
         .and_then(hash_file)
         .map_err(file_error(path))

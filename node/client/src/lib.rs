@@ -37,6 +37,7 @@ pub mod events;
 #[cfg(feature = "fetch")]
 pub mod fetch;
 mod live;
+pub mod manifest;
 pub mod models;
 pub mod operations;
 pub mod operators;

@@ -43,6 +43,8 @@ struct Record {
     created: Option<TimeMs>,
     output_dir: Option<String>,
     work_dir: Option<String>,
+    #[serde(default)]
+    start_dir: Option<String>,
     outputs: Outputs,
     secret_names: Vec<String>,
 }
@@ -110,6 +112,7 @@ impl ApiClient {
             created: Some(now),
             output_dir: spec.options.output_dir.clone(),
             work_dir: spec.options.work_dir.clone(),
+            start_dir: spec.program.start_dir().map(str::to_owned),
             outputs: spec.program.outputs(),
             secret_names: spec.options.secrets.names(),
         };
@@ -160,6 +163,7 @@ impl ApiClient {
             created,
             output_dir,
             work_dir,
+            start_dir,
             outputs,
             secret_names,
         } = via.read(status.id)?;
@@ -187,6 +191,7 @@ impl ApiClient {
             ended,
             output_dir,
             work_dir,
+            start_dir,
             outputs,
             secret_names,
             ..status

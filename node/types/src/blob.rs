@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 pub const TREE_BYTES_MAX: usize = 16 << 20;
 /// Maximum length of a path inside a tree or a job's output, in bytes.
 pub const PATH_BYTES_MAX: usize = 1_024;
+/// Maximum number of placeholders that one part gets. Its host watches each of them.
+pub const PLACEHOLDERS_MAX: usize = 12_000;
 /// The first bytes of every encoded [`Tree`].
 pub const TREE_MAGIC: &[u8] = b"mesh30k tree v1\n";
 
@@ -60,6 +62,13 @@ pub enum TreeEntry {
     /// A symbolic link with its target, which may lead anywhere. Outside a sandbox, check it with
     /// [`is_inner_link`].
     Link(String),
+    /// Stands for a file that was not sent. A native job that reads it fails.
+    Placeholder {
+        size: u64,
+        is_executable: bool,
+    },
+    /// Stands for a directory whose entries were not sent. A native job that lists it fails.
+    Unlisted,
 }
 
 /// A [`TreeEntry`] with its modification time, in nanoseconds since 1970. Only native jobs see
@@ -76,12 +85,22 @@ impl TreeEntry {
         }
     }
 
-    /// Returns the content of a file, or `None` for a directory or a link.
+    /// Returns the content of a file, or `None` for any other entry.
     pub const fn content(&self) -> Option<BlobRef> {
         match self {
             Self::File(blob) | Self::Executable(blob) => Some(*blob),
-            Self::Directory | Self::Link(_) => None,
+            Self::Directory | Self::Link(_) | Self::Placeholder { .. } | Self::Unlisted => None,
         }
+    }
+
+    /// Returns whether other entries may lie below it.
+    pub const fn is_directory(&self) -> bool {
+        matches!(self, Self::Directory | Self::Unlisted)
+    }
+
+    /// Returns whether it stands for something that was not sent. Only native jobs take such entries.
+    pub const fn is_placeholder(&self) -> bool {
+        matches!(self, Self::Placeholder { .. } | Self::Unlisted)
     }
 }
 
@@ -211,7 +230,7 @@ impl Tree {
                 return Err(TreeError::LinkTarget(path.to_owned()));
             }
 
-            if entry != TreeEntry::Directory {
+            if !entry.is_directory() {
                 files.push(path);
             }
             previous = path;

@@ -30,6 +30,9 @@ const LAYER_LISTING_BYTES_MAX: u64 = 64 * LAYERS_MAX as u64;
 const WHEEL_LISTING_BYTES_MAX: u64 = 64 << 10;
 /// The directory for output files in a job's working directory, unless the job runs a project.
 pub const OUT_DIR: &str = "out";
+/// The mount that has a job's compiled locales, each in a directory of its name. The host keeps it
+/// out of the working directory, and points `LOCPATH` at it.
+pub const LOCALE_DIR: &str = ".mesh30k-locale";
 /// Maximum length of a platform's name, in bytes.
 const PLATFORM_BYTES_MAX: usize = 32;
 /// Maximum length of a file's name on Linux, in bytes.
@@ -49,6 +52,8 @@ pub struct NativeJob {
     /// The absolute path at which the job wants to see its working directory. A host that cannot
     /// grant it uses another one, and says so on stderr.
     pub working_dir: Option<String>,
+    /// The directory below the working directory in which the program starts.
+    pub start_dir: Option<String>,
     /// The host's data sets that the program may read.
     pub data: Vec<HostDir>,
     /// The person's caches on the host that the program may change.
@@ -244,6 +249,7 @@ impl fmt::Debug for NativeJob {
             .field("stdin", &self.stdin)
             .field("mounts", &self.mounts)
             .field("working_dir", &self.working_dir)
+            .field("start_dir", &self.start_dir)
             .field("checkpoint", &self.checkpoint)
             .field("outputs", &self.outputs)
             .field("data", &self.data)
@@ -301,6 +307,9 @@ impl NativeJob {
         self.working_dir
             .as_deref()
             .map_or(Ok(()), check_working_dir)?;
+        if let Some(dir) = &self.start_dir {
+            check_working_dir(&format!("/{dir}"))?;
+        }
         self.requirements().check()?;
         HostDir::check_all(&self.data.iter().chain(&self.caches).collect::<Vec<_>>())?;
         if let Some(policy) = &self.checkpoint {

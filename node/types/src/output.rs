@@ -83,6 +83,9 @@ pub enum Exit {
     /// files may be incomplete.
     #[error("was stopped before it had finished")]
     Stopped,
+    /// A native program has read a placeholder. The text is its path in the job.
+    #[error("read {0}, which was not sent; decide about it with --send or --leave-out")]
+    NotSent(String),
 }
 
 /// One of a program's two output streams.
@@ -120,8 +123,8 @@ fn signal_name(signal: u8) -> String {
 
 impl Exit {
     /// Returns the exit code that a shell would report: 128 plus the number of the fitting signal
-    /// if the program did not exit by itself, 124 at a time limit as with `timeout`, and 74
-    /// (`EX_IOERR`) for an invalid output.
+    /// if the program did not exit by itself, 124 at a time limit as with `timeout`, 74
+    /// (`EX_IOERR`) for an invalid output, and 66 (`EX_NOINPUT`) for an input that was not sent.
     pub const fn code(&self) -> u8 {
         match self {
             Self::Code(code) => *code,
@@ -133,6 +136,7 @@ impl Exit {
             Self::TimeLimit => 124,
             Self::InvalidOutput(_) => 74,
             Self::Stopped => 143,
+            Self::NotSent(_) => 66,
         }
     }
 }
@@ -309,7 +313,7 @@ impl OutputIndex {
                  {INDEX_BYTES_MAX}; pack them with tar"
             )));
         }
-        if let Exit::Trap(text) | Exit::InvalidOutput(text) = &index.exit
+        if let Exit::Trap(text) | Exit::InvalidOutput(text) | Exit::NotSent(text) = &index.exit
             && (text.len() > EXIT_TEXT_BYTES_MAX || text.contains(char::is_control))
         {
             return Err(invalid(

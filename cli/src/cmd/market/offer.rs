@@ -9,7 +9,7 @@ use mesh30k_api::market::{ListingsQuery, NAMED_PROGRAM, program_name};
 use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_client::ClientError;
-use mesh30k_client::blobs::blob_ref;
+use mesh30k_client::blobs::{blob_ref, directory_ref};
 use mesh30k_ledger::features::market::{Content, Item, ListingTerms};
 use mesh30k_ledger::operation::{Operation, Parent, Publish, Unlist};
 use mesh30k_ledger::types::{CarbonMass, Hash, NodeId, Uftns};
@@ -24,6 +24,7 @@ use crate::cmd::task::input::source::check_file;
 use crate::exit::UsageError;
 use crate::published::{self, Published};
 use crate::render::Output;
+use crate::sending::SendArgs;
 use crate::session::{NODE_KEY, Session};
 use crate::units::percentage;
 
@@ -61,6 +62,8 @@ pub(crate) struct Offer {
     derived_from: Vec<(String, u32)>,
     #[command(flatten)]
     common: CommonArgs,
+    #[command(flatten)]
+    sending: SendArgs,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -191,6 +194,7 @@ impl Offer {
             royalty: royalty_ppm,
             derived_from,
             common,
+            sending,
             ..
         } = self;
 
@@ -221,7 +225,14 @@ impl Offer {
             ..Changes::default()
         };
 
-        let local = blob_ref(&path)?;
+        let files = path
+            .is_dir()
+            .then(|| sending.list_blob(&path))
+            .transpose()?;
+        let local = match &files {
+            Some(files) => directory_ref(&path, files)?,
+            None => blob_ref(&path)?,
+        };
         // A named program is always a directory.
         let wrapper = name
             .filter(|_| !path.is_dir())
@@ -239,10 +250,9 @@ impl Offer {
         check_replaces_no_model(session, &node, id, &op)?;
 
         if !session.is_dry_run() {
-            let stored = if path.is_dir() {
-                node.put_blob_directory(&path)?
-            } else {
-                node.put_blob_file(&path)?
+            let stored = match &files {
+                Some(files) => node.put_blob_directory(&path, files)?,
+                None => node.put_blob_file(&path)?,
             };
             ensure!(
                 stored == local,

@@ -18,6 +18,7 @@ use crate::files::{create_with, is_stdout};
 use crate::member_names::node_name;
 use crate::output::note;
 use crate::render::{Output, require_text};
+use crate::sending::SendArgs;
 use crate::session::Session;
 use crate::units::size;
 
@@ -36,6 +37,8 @@ pub(crate) enum Blob {
         path: Option<PathBuf>,
         #[command(flatten)]
         pin: PinArgs,
+        #[command(flatten)]
+        sending: SendArgs,
     },
     /// Write a blob to standard output or a new path, fetching it if necessary.
     #[command(after_help = "Examples:\n  \
@@ -120,11 +123,12 @@ impl Blob {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let node = session.client()?.as_owner()?;
         match self {
-            Self::Put { path, pin } => put(
+            Self::Put { path, pin, sending } => put(
                 session,
                 &node,
                 path.filter(|path| path != Path::new("-")).as_deref(),
                 pin,
+                &sending,
             ),
             Self::Get { hash, out, from } => get(
                 &node,
@@ -243,10 +247,16 @@ pub(crate) fn add_once<T: PartialEq>(list: &mut Vec<T>, item: T) {
     }
 }
 
-fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -> Result<Output> {
+fn put(
+    session: &Session,
+    node: &ApiClient,
+    path: Option<&Path>,
+    pin: PinArgs,
+    sending: &SendArgs,
+) -> Result<Output> {
     let is_directory = path.is_some_and(Path::is_dir);
     let blob = match path {
-        Some(path) if is_directory => node.put_blob_directory(path)?,
+        Some(path) if is_directory => node.put_blob_directory(path, &sending.list_blob(path)?)?,
         Some(path) => node.put_blob_file(path)?,
         None => node.put_blob_stream(&mut io::stdin().lock())?,
     };

@@ -750,6 +750,7 @@ fn open_destination(
         task.outputs,
         results_dir(),
         work_dir,
+        task.start_dir.as_deref(),
         out,
         consent,
     )

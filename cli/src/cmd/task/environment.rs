@@ -263,9 +263,10 @@ pub(super) fn apply(
         program.environment = stored.environment;
         unsent.add_omitted(&stored.omitted);
 
-        editable::add_sources(&stored.editable, &current, program, mounts)?;
+        let top = mounts.root().top.clone();
+        editable::add_sources(&stored.editable, &top, program, mounts)?;
         if let (Source::Installed(prefix), true) = (&source, is_project) {
-            editable::add_launchers(prefix, &current, mounts)?;
+            editable::add_launchers(prefix, &top, mounts)?;
         }
     }
     let variable = unsent

@@ -24,6 +24,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 use mesh30k_api::tasks::{PARTS_MAX, PartSpec};
 use mesh30k_client::blobs::{LocalTree, Selection};
+use mesh30k_client::manifest::Decisions;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_tasks::split::{Format, Splitter};
 use mesh30k_types::blob::BlobRef;
@@ -33,6 +34,7 @@ use self::hazards::Draft;
 use self::source::{Kind, Restriction};
 use self::table::Table;
 use self::template::{CommandLine, Placeholder, Values};
+use self::tree::Root;
 use super::quantity;
 use crate::output::note;
 
@@ -208,6 +210,7 @@ impl Input {
         &self,
         kind: Kind,
         selection: &Selection,
+        decisions: &Decisions,
         args: &[String],
     ) -> Result<Division> {
         if let Some(file) = self
@@ -228,7 +231,7 @@ impl Input {
             if self.input.is_some() || self.text.is_some() {
                 bail!("with --each DIR, each part's input is its file; remove --input and --text");
             }
-            return each::list(dir, kind, selection).map(Division::Each);
+            return each::list(dir, kind, selection, decisions).map(Division::Each);
         }
 
         let Some(split) = self.split else {
@@ -257,6 +260,7 @@ impl Input {
         division: &Division,
         kind: Kind,
         line: &CommandLine,
+        root: &Root,
     ) -> Result<Vec<PartSpec>> {
         let part = |name, stdin, values| PartSpec {
             name,
@@ -271,7 +275,7 @@ impl Input {
                 self.store_whole(client, division, kind)?,
                 Values::default(),
             )]),
-            Division::Each(files) => each::store(client, files, kind, line),
+            Division::Each(files) => each::store(client, files, kind, line, root),
             Division::Array(_) | Division::Table(_) => {
                 let stdin = self.store_whole(client, division, kind)?;
                 Ok(division
@@ -334,6 +338,11 @@ impl Input {
             }
             _ => store_stream(client, self.open()?),
         }
+    }
+
+    /// Returns the value of `--each`, if it is a directory.
+    pub(super) fn each_dir(&self) -> Option<&Path> {
+        self.each.as_deref().filter(|path| path.is_dir())
     }
 
     /// Returns the values of `--each` and `--input`.

@@ -1,10 +1,16 @@
 //! The arguments of `mesh30k run`, and their translation into a task.
 
 mod after;
+pub(super) mod answers;
+mod consent;
 mod host_paths;
 pub(super) mod image;
 pub(super) mod job_args;
+mod local_files;
+mod locale;
 pub(crate) mod payer;
+mod unsent;
+mod variables;
 
 use std::fs;
 use std::path::{self, Path, PathBuf};
@@ -16,16 +22,19 @@ use mesh30k_api::tasks::{
     MAX_COST_DEFAULT, Minimum, Prefer, Program, TaskOptions, TaskSpec, Verify, check_name,
 };
 use mesh30k_client::ApiClient;
-use mesh30k_ledger::types::{NodeId, Purpose, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, Purpose, Uftns};
 use serde::de::DeserializeOwned;
 
+use self::answers::Answers;
 use self::job_args::JobArgs;
+use self::local_files::{Finder, LocalFiles};
+pub(crate) use self::unsent::Unsent;
 use super::delivery::output_dir::{Consent, OutputDir};
 use super::forward::{Listeners, PortMapping};
 use super::input::array::Array;
 use super::input::source::{Kind, Restriction, Source, native_hint};
 use super::input::template::{CommandLine, Placeholder};
-use super::input::tree::{MountArg, Mounts, PartFiles, Search};
+use super::input::tree::{MountArg, Root};
 use super::input::{Division, Input, hazards};
 use super::via;
 use crate::output::note;
@@ -183,6 +192,14 @@ pub(crate) struct Prepared {
     pub(super) ports: Vec<PortMapping>,
     /// The local ends of `ports`, unless the task is detached.
     pub(super) listeners: Listeners,
+    pub(crate) unsent: Unsent,
+}
+
+impl Prepared {
+    /// Returns what is needed to ask about the task after it has run.
+    pub(crate) fn handle(&self) -> (ApiClient, Hash) {
+        (self.client.clone(), self.spec.id)
+    }
 }
 
 impl Request {
@@ -196,7 +213,7 @@ impl Request {
 
     /// Checks the arguments, stores the program and the input in the node, and authorises the
     /// payment.
-    pub(crate) fn prepare(&self, session: &Session) -> Result<Prepared> {
+    pub(crate) fn prepare(&mut self, session: &Session) -> Result<Prepared> {
         let source = self.source(session)?;
         let kind = source.kind();
         self.check_options(kind)?;
@@ -217,56 +234,46 @@ impl Request {
             self.job.project || !self.job.mount.is_empty(),
             canonical_output,
         )?;
+        let root = Root::find(self.job.project)?;
+        let mut decisions = self.job.decisions()?;
+        if root.is_project {
+            Answers::load(&root.top)?.add_to(&mut decisions);
+        }
         let division = match self.job.nodes {
             Some(count) => {
                 Division::Array(Array((0..count).map(|rank| rank.to_string()).collect()))
             }
-            None => self.input.division(kind, &selection, &self.args)?,
+            None => self
+                .input
+                .division(kind, &selection, &decisions, &self.args)?,
         };
         let line = self.command_line(kind, &division)?;
 
-        // Find the local files that the job gets.
-        let current = || fs::canonicalize(".").context("cannot find the current directory");
-        let project = self.job.project.then(current).transpose()?;
-        let mount_args = self.job.mounts(&self.args);
-        let mut mounts = Mounts::read(project.as_deref(), &mount_args, kind, &selection)?;
-        let mut part_files = PartFiles::default();
-        if Kind::JOBS.contains(&kind) && !self.args.is_empty() {
-            for message in mounts.add_named(kind, &self.args, &current()?) {
-                note(message);
-            }
-        }
-
-        if kind == Kind::Native {
-            let current = current()?;
-            let search = Search {
-                current: &current,
-                selection: &selection,
-                has_dependencies: !self.after.is_empty(),
-            };
-            part_files = search.find(
-                &mut mounts,
-                &self.args,
-                division.columns(),
-                &division.drafts(kind),
-            )?;
-            for message in &part_files.notices {
-                note(message);
-            }
-            match (created_dir, selection.excluded.first()) {
-                // A project's script may create this directory itself, or take it for a sign that
-                // its work is done.
-                (Some(dir), _) if self.job.project => mounts.remove_dir(dir, &current),
-                (_, Some(dir)) => mounts.add_output_dir(dir, &self.args, &current),
-                (_, None) => {}
-            }
-        }
-
-        if self.job.project {
-            mounts.note_surroundings(&self.args, &self.job.unsent_variables());
-        }
-
+        // Find the local files and the variables that the job gets.
+        let finder = Finder {
+            request: self,
+            kind,
+            root: &root,
+            division: &division,
+            selection: &selection,
+            created_dir,
+        };
+        let mut files = finder.find(&decisions)?;
         let client = self.client(session, &source)?;
+        let image = self.job.image.store(&client)?;
+        if kind == Kind::Native {
+            let unsent = self.job.unsent_variables(&root, image.as_ref());
+            let approved = finder.settle(&mut files, decisions, unsent)?;
+            self.job.pass_variables(approved);
+        }
+        let LocalFiles {
+            mut mounts,
+            part_files,
+            notices,
+        } = files;
+        for notice in notices {
+            note(notice);
+        }
 
         // A stranger's host could read what a job gets, so these jobs need named hosts.
         if kind == Kind::Native
@@ -278,7 +285,7 @@ impl Request {
                  name hosts with --host"
             );
         }
-        let secrets = self.job.secrets()?;
+        let secrets = self.job.secrets(&root)?;
         if !secrets.is_empty()
             && self.placement.remote
             && !client.status()?.kind.is_membership_closed()
@@ -311,14 +318,14 @@ impl Request {
             options,
             ..source.store(&client)?
         };
-        self.job
-            .apply(&client, &mut spec.program, &line.shared, &mut mounts)?;
-        mounts.note_omitted();
-        spec.parts = self.input.store(&client, &division, kind, &line)?;
+        let placeholders =
+            self.job
+                .apply(&client, &mut spec.program, &line.shared, &mut mounts, image)?;
+        spec.parts = self.input.store(&client, &division, kind, &line, &root)?;
         part_files.store(&client, &mut spec.parts)?;
 
         spec.check()?;
-        host_paths::check(&client, &mut spec)?;
+        host_paths::check(&client, &mut spec, mounts.outer_paths())?;
 
         if let Some(purpose) = self.payment.purpose {
             payer::note_unattested(&client, wallet.as_ref(), purpose)?;
@@ -339,6 +346,10 @@ impl Request {
             consent: self.consent,
             ports: self.job.port.clone(),
             listeners,
+            unsent: Unsent {
+                placeholders,
+                project: root.is_project.then_some(root.top),
+            },
         })
     }
 
@@ -562,6 +573,7 @@ pub(crate) fn prefer_parser() -> impl TypedValueParser<Value = Prefer> {
 mod tests {
     use clap::{Command, FromArgMatches as _};
     use mesh30k_client::blobs::Selection;
+    use mesh30k_client::manifest::Decisions;
 
     use super::*;
 
@@ -577,9 +589,12 @@ mod tests {
         request.check_options(kind)?;
         request.command_line(
             kind,
-            &request
-                .input
-                .division(kind, &Selection::default(), &request.args)?,
+            &request.input.division(
+                kind,
+                &Selection::default(),
+                &Decisions::default(),
+                &request.args,
+            )?,
         )
     }
 

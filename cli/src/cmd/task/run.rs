@@ -67,6 +67,7 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
         consent,
         ports,
         listeners,
+        ..
     } = task;
 
     if is_detached {

@@ -223,7 +223,7 @@ fn write_tree(
     )?;
 
     for (name, entry) in tree.entries() {
-        if matches!(entry, TreeEntry::Link(_)) {
+        if matches!(entry, TreeEntry::Link(_)) || entry.is_placeholder() {
             return Err(ContextError::Link);
         }
         let Some(blob) = entry.content() else {

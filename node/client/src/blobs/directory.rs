@@ -123,7 +123,7 @@ fn hash_one_version(path: &Path) -> Result<TimedEntry, ClientError> {
         let content = hash_file(file).map_err(file_error(path))?;
         if version(&before) == version(&path.metadata().map_err(file_error(path))?) {
             return Ok((
-                TreeEntry::of_file(content, before.mode() & OWNER_EXECUTES != 0),
+                TreeEntry::of_file(content, is_executable(&before)),
                 Some(modified_ns(&before)),
             ));
         }
@@ -134,7 +134,11 @@ fn hash_one_version(path: &Path) -> Result<TimedEntry, ClientError> {
     ))
 }
 
-fn modified_ns(metadata: &Metadata) -> i64 {
+pub(crate) fn is_executable(metadata: &Metadata) -> bool {
+    metadata.mode() & OWNER_EXECUTES != 0
+}
+
+pub(crate) fn modified_ns(metadata: &Metadata) -> i64 {
     metadata
         .mtime()
         .saturating_mul(1_000_000_000)

@@ -153,6 +153,9 @@ impl ApiClient {
                 }
                 TreeEntry::Directory => create_directory(&draft.join(name)),
                 TreeEntry::Link(target) => save_link(dir, staging, name, &target),
+                TreeEntry::Placeholder { .. } | TreeEntry::Unlisted => Err(io::Error::other(
+                    format!("{name:?} only stands for something that a job did not get"),
+                )),
             };
         }
         Ok(written)

@@ -37,6 +37,7 @@ pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> Nati
         env,
         mounts: Vec::new(),
         working_dir: None,
+        start_dir: None,
         outputs: Outputs::OutDir,
         connectivity: Connectivity::default(),
         data: Vec::new(),

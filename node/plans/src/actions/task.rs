@@ -216,7 +216,9 @@ fn failure(call: &Call, exit: &Exit, stderr: &str) -> Failure {
         _ if call.action.tool.is_some() => "the tool failed".to_owned(),
         Exit::Code(code) => return Failure::of_exit(*code, stderr.to_owned()),
         Exit::Trap(_) => format!("the program {exit:.200}"),
-        Exit::Signal(_) | Exit::InvalidOutput(_) | Exit::Stopped => format!("the program {exit}"),
+        Exit::Signal(_) | Exit::InvalidOutput(_) | Exit::NotSent(_) | Exit::Stopped => {
+            format!("the program {exit}")
+        }
         Exit::OutOfMemory { limit_bytes } => {
             format!(
                 "the program ran out of memory at {} MiB; raise `memory`",

@@ -16,6 +16,7 @@
 mod aside;
 pub mod confined;
 pub mod project;
+pub mod secret_names;
 pub mod spare;
 
 use std::fs::{self, File, Permissions};

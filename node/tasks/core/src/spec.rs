@@ -100,6 +100,9 @@ pub struct NativeProgram {
     /// that cannot grant it uses another path, and says so on stderr.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub working_dir: Option<String>,
+    /// The directory below the working directory in which the command starts. A mount must have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_dir: Option<String>,
     #[serde(default)]
     pub outputs: Outputs,
     /// Read-only data sets. Parts go only to hosts that offer all of them.
@@ -640,6 +643,15 @@ impl Program {
         }
     }
 
+    /// Returns the subdirectory in which a native command starts.
+    pub fn start_dir(&self) -> Option<&str> {
+        if let Self::Native(program) = self {
+            program.start_dir.as_deref()
+        } else {
+            None
+        }
+    }
+
     /// Returns the mounts that all parts share.
     pub fn mounts(&self) -> &[Mount] {
         match self {
@@ -707,6 +719,7 @@ impl NativeProgram {
             stdin: part.stdin,
             mounts: [self.mounts.as_slice(), &part.mounts].concat(),
             working_dir: self.working_dir.clone(),
+            start_dir: self.start_dir.clone(),
             outputs: self.outputs,
             data: self.data.clone(),
             caches: self.caches.clone(),

@@ -70,6 +70,10 @@ pub struct TaskStatus {
     /// The client's working directory, below which it stores all other files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work_dir: Option<String>,
+    /// The last names of `work_dir`, if the job has started in a subdirectory of its project. The
+    /// paths of its files start at the top of the project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start_dir: Option<String>,
     #[serde(default)]
     pub outputs: Outputs,
     /// The names of the task's secrets. A retry must supply their values again.
@@ -381,6 +385,7 @@ impl TaskStatus {
             distrusted_hosts: Vec::new(),
             output_dir: None,
             work_dir: None,
+            start_dir: None,
             outputs: Outputs::OutDir,
             secret_names: Vec::new(),
             is_settled: false,

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 use std::{fs, io};
 
+use mesh30k_platform::files::secret_names::has_secret_name;
+
 use crate::enforcement::Confinement;
 use crate::protocol::{Access, HostPath};
-use crate::secret_names::has_secret_name;
 use crate::view::{self, SYSTEM_DIRS};
 
 /// Adding a data set checks this many entries, those near its top first. Each sandbox applies

@@ -51,7 +51,6 @@ mod portal;
 mod program_age;
 mod protocol;
 mod runner;
-mod secret_names;
 mod snapshot;
 mod view;
 
@@ -68,8 +67,7 @@ pub use protocol::{
     ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, HostLink, InputTree, NativeExecution, RunUsage,
     STOP_GRACE, TreeSource,
 };
-pub use runner::{NativeRun, Runner, RunnerSettings};
-pub use secret_names::{SECRET_NAMES, has_secret_name};
+pub use runner::{NativeRun, Runner, RunnerSettings, is_set_by_host};
 pub use snapshot::{Checkpointing, Snapshot, SnapshotEntry, SnapshotNews, Staging};
 
 /// The hidden first argument with which the `mesh30k` binary calls [`helper_main`].

@@ -222,6 +222,8 @@ pub(crate) struct Launch {
     pub(crate) work_dir: Option<HostPath>,
     /// The path at which the job asks to see the working directory in `dir`.
     pub(crate) wanted_dir: Option<String>,
+    /// The directory below the working directory in which the program starts.
+    pub(crate) start_dir: Option<String>,
     pub(crate) args: Vec<String>,
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) stdin: Option<HostPath>,

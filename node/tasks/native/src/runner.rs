@@ -55,6 +55,7 @@ const THREAD_VARIABLES: [&str; 7] = [
     "NUMBA_NUM_THREADS",
     "JULIA_NUM_THREADS",
 ];
+const UNBUFFERED_VARIABLE: &str = "PYTHONUNBUFFERED";
 /// Only this much of the end of a tool's stdout, and of its stderr, is returned.
 const TOOL_LOG_BYTES_MAX: u64 = 32 << 20;
 const BROKER_NEEDS: &str =
@@ -455,6 +456,7 @@ impl Runner {
         launch.part = run.part;
         launch.mounts = run.job.mounts;
         launch.wanted_dir = run.job.working_dir;
+        launch.start_dir = run.job.start_dir;
         launch.outputs = run.job.outputs;
         launch.args = run.job.args;
         launch.is_held = run.hold.is_some();
@@ -468,7 +470,7 @@ impl Runner {
         // Python buffers a pipe, which would delay live logs and lose them at a limit.
         launch
             .env
-            .insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
+            .insert(UNBUFFERED_VARIABLE.to_owned(), "1".to_owned());
         add_links(run.links, &mut launch);
         add_tunnels(run.job.connectivity, run.part, &mut launch)?;
         launch.env.extend(run.job.env);
@@ -608,6 +610,7 @@ impl Runner {
             dir: HostPath(dir),
             work_dir: None,
             wanted_dir: None,
+            start_dir: None,
             args: Vec::new(),
             env: env
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -856,12 +859,7 @@ fn add_tunnels(connectivity: Connectivity, part: u32, launch: &mut Launch) -> Re
     }
 
     if connectivity.has_models {
-        variables.extend([
-            ("OPENAI_BASE_URL", format!("http://{GATEWAY}/openai/v1")),
-            ("OPENAI_API_KEY", GATEWAY_KEY.to_owned()),
-            ("ANTHROPIC_BASE_URL", format!("http://{GATEWAY}/openai")),
-            ("ANTHROPIC_API_KEY", GATEWAY_KEY.to_owned()),
-        ]);
+        variables.extend(model_variables());
     }
 
     launch.env.extend(
@@ -870,6 +868,22 @@ fn add_tunnels(connectivity: Connectivity, part: u32, launch: &mut Launch) -> Re
             .map(|(name, value)| (name.to_owned(), value)),
     );
     Ok(())
+}
+
+fn model_variables() -> [(&'static str, String); 4] {
+    [
+        ("OPENAI_BASE_URL", format!("http://{GATEWAY}/openai/v1")),
+        ("OPENAI_API_KEY", GATEWAY_KEY.to_owned()),
+        ("ANTHROPIC_BASE_URL", format!("http://{GATEWAY}/openai")),
+        ("ANTHROPIC_API_KEY", GATEWAY_KEY.to_owned()),
+    ]
+}
+
+/// Returns whether every host gives a job its own value for a variable that users set too.
+pub fn is_set_by_host(name: &str, connectivity: Connectivity) -> bool {
+    THREAD_VARIABLES.contains(&name)
+        || name == UNBUFFERED_VARIABLE
+        || (connectivity.has_models && model_variables().iter().any(|(it, _)| *it == name))
 }
 
 /// Activates a conda environment or a Python virtual environment. Its scripts run as a part of the

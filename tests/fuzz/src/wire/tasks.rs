@@ -99,6 +99,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         stdin: blob,
         mounts: job.mounts.clone(),
         working_dir: None,
+        start_dir: None,
         outputs: Outputs::OutDir,
         data: HostDir::parse("images", None).into_iter().collect(),
         caches: HostDir::parse("hf:~/.cache", None).into_iter().collect(),

@@ -85,7 +85,7 @@ fn parts_get_only_their_own_files(user: &Member) {
         "samples.csv",
         "\u{feff}sample,code\r\nant,0\r\nbee,3\r\n",
     );
-    let run = "mesh30k run --each samples.csv";
+    let run = "mesh30k run --each samples.csv --untracked leave-out";
     let command = "-- sh -c 'cat reads/{sample}_1.fq; ls reads; exit {code}'";
     for option in ["", "--project"] {
         assert_eq!(

@@ -2,14 +2,18 @@
 
 use mesh30k_tests::cli::MESH_FAILED;
 use mesh30k_tests::member::Member;
-use mesh30k_tests::native::{exits, numbers, ok, path, read, write};
+use mesh30k_tests::native::{exits, numbers, ok, read, write};
+
+const NOT_SENT: i32 = 66;
 
 pub(super) fn check(user: &Member) {
     awkward_names_come_back(user);
     outputs_neither_collide_nor_become_inputs(user);
     scripts_and_mounts_are_found(user);
     secrets_and_outer_links_need_an_option(user);
-    project_is_what_git_would_add(user);
+    project_is_what_git_tracks(user);
+    part_that_reads_an_unsent_file_fails_with_advice_that_works(user);
+    terminal_asks_once(user);
     large_files_work(user);
     records_stay_whole(user);
     parts_have_their_own_index_and_directory(user);
@@ -78,9 +82,9 @@ fn scripts_and_mounts_are_found(user: &Member) {
     );
     exits(
         user,
-        1,
+        NOT_SENT,
         "mesh30k run --host ben -- sh tools/show.sh data",
-        &["add --mount data"],
+        &["read data/table", "--send data"],
     );
     let mounts: String = (0..20)
         .map(|number| format!(" --mount data:d{number}"))
@@ -99,14 +103,10 @@ fn scripts_and_mounts_are_found(user: &Member) {
         ),
         "rain"
     );
-    let stored = user.api().put_blob_directory(&path(user, "tools")).unwrap();
     assert_eq!(
         ok(
             user,
-            &format!(
-                "mesh30k node blob get {} --out again >&2; again/show.sh data",
-                stored.hash
-            )
+            "mesh30k node blob get $(mesh30k node blob put tools) --out again >&2; again/show.sh data"
         ),
         "rain"
     );
@@ -116,18 +116,27 @@ fn secrets_and_outer_links_need_an_option(user: &Member) {
     for name in ["a.txt", ".env", ".git/config"] {
         write(user, &format!("repo/{name}"), format!("{name}\n"));
     }
-    for arguments in ["--each repo -- cat", "--mount repo -- ls -A repo"] {
-        assert_eq!(
-            exits(
-                user,
-                0,
-                &format!("mesh30k run --remote {arguments}"),
-                &["repo/.env", "repo/.git", "--mount"]
-            )
-            .stdout,
-            "a.txt\n"
-        );
-    }
+    let each = "mesh30k run --remote --each repo";
+    exits(
+        user,
+        MESH_FAILED,
+        &format!("{each} -- cat"),
+        &["--send repo/.env"],
+    );
+    assert_eq!(
+        ok(user, &format!("{each} --leave-out repo/.env -- cat")),
+        "a.txt"
+    );
+    let mounted = "mesh30k run --remote --mount repo -- sh -c 'cd repo; cat .e* .g*/* || true'";
+    let output = exits(user, NOT_SENT, mounted, &["--send repo/.env"]);
+    assert!(!output.stdout.contains(".env") && !output.stdout.contains("config"));
+    exits(
+        user,
+        1,
+        "mesh30k node blob put repo",
+        &["--leave-out repo/.env"],
+    );
+
     write(user, "repo/.zarray", "shape");
     assert_eq!(
         ok(
@@ -149,7 +158,7 @@ fn secrets_and_outer_links_need_an_option(user: &Member) {
     );
 }
 
-fn project_is_what_git_would_add(user: &Member) {
+fn project_is_what_git_tracks(user: &Member) {
     write(user, "project/.gitignore", "results\nsamples\n");
     write(
         user,
@@ -162,17 +171,14 @@ fn project_is_what_git_would_add(user: &Member) {
     ok(
         user,
         "cd project; chmod +x look.sh; mkdir -p results/plots; ln -s out/table link; touch -d @7 \
-         out/table",
+         out/table; git init -q; git add .gitignore look.sh out link",
     );
     // The `venv` is only a marker, and has no Python.
     let run = "cd project; mesh30k run --remote --project --environment none";
-    let warning = r#"not sent: "samples" (ignored by git); ".env" (may be secret); if"#;
-    exits(
-        user,
-        0,
-        &format!("{run} -- sh -c 'test ! -e venv -a ! -e samples/a -a ! -e .env'"),
-        &[warning],
-    );
+    let unsent = "test ! -e venv; ls samples; stat -c %s .env";
+    let output = exits(user, 0, &format!("{run} -- sh -ec '{unsent}'"), &[]);
+    assert_eq!(output.stdout, "a\n4\n");
+    assert!(!output.stderr.contains("warning"), "{output:?}");
     let look = "env TZ=UTC LC_ALL=C ./look.sh";
     assert_eq!(
         ok(user, &format!("{run} -- {look}")),
@@ -183,6 +189,46 @@ fn project_is_what_git_would_add(user: &Member) {
     let linked = run.replace("cd project", "ln -s project linked; cd linked");
     let warning = "but not the link";
     exits(user, 0, &format!("{linked} -- true"), &[warning]);
+}
+
+fn part_that_reads_an_unsent_file_fails_with_advice_that_works(user: &Member) {
+    write(user, "study/data/a.csv", "1\n2\n");
+    write(user, "study/data/b.csv", "3\n");
+    let total = "cat ../data/*.csv | awk '{ n += $1 } END { print n * ENVIRON[\"SCALE\"] }' >sum";
+    write(user, "study/analysis/total.sh", total);
+    let enter = "cd study/analysis; export SCALE=7";
+    ok(user, "cd study; git init -q; git add analysis data/a.csv");
+
+    // Follow the first advice of each failure.
+    let mut command = "mesh30k run --remote --project --out fit -- sh total.sh".to_owned();
+    for (code, name) in [(MESH_FAILED, "SCALE"), (NOT_SENT, "../data/b.csv")] {
+        let stderr = exits(user, code, &format!("{enter}; {command}"), &[name]).stderr;
+        let advice = stderr.lines().find(|line| line.contains("To send"));
+        command = advice.unwrap().split_once(": ").unwrap().1.to_owned();
+    }
+    assert_eq!(ok(user, &format!("{enter}; {command}; cat fit/sum")), "42");
+}
+
+fn terminal_asks_once(user: &Member) {
+    write(user, "asked/look.sh", "echo $RATE $(cat *.txt)");
+    write(user, "asked/data.txt", "rain");
+    write(user, "asked/openai_key.txt", "hunter2");
+    ok(user, "cd asked; git init -q; git add look.sh");
+
+    let run = "RATE=2 mesh30k run --remote --project -- sh look.sh";
+    let asked = ok(
+        user,
+        &format!("cd asked; echo 1 3 | script -qec '{run}' /dev/null"),
+    );
+    assert!(asked.contains("2 openai_key.txt 3 $RATE"), "{asked}");
+    assert!(
+        asked.contains("2 rain") && !asked.contains("hunter2"),
+        "{asked}"
+    );
+    assert_eq!(ok(user, &format!("cd asked; {run}")), "2 rain");
+
+    write(user, "asked/later.txt", "new");
+    exits(user, NOT_SENT, &format!("cd asked; {run}"), &["later.txt"]);
 }
 
 fn large_files_work(user: &Member) {

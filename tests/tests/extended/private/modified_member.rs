@@ -6,6 +6,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::StreamProtocol;
 use mesh30k_arrival_core::event::{ClassSet, ContextRef, Event, EventId, Reach, Strategy, Verb};
+use mesh30k_client::blobs::{Directory, Selection};
 use mesh30k_home::keys::identity::NodeIdentity;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::SecretKey;
@@ -211,10 +212,11 @@ fn modified_member_reaches_no_job_or_context_of_another() {
 
     // Even an operator's signature opens only a context that was sent, and only to its agents.
     write(&ana, "private/notes", "secret");
-    let tree = ana
-        .api()
-        .put_blob_directory(&ana.shell.home().join("project/private"))
-        .unwrap();
+    let dir = ana.shell.home().join("project/private");
+    let files = Directory::read(&dir, &Selection::default())
+        .unwrap()
+        .entries;
+    let tree = ana.api().put_blob_directory(&dir, &files).unwrap();
     let operator = identity(&ana).account();
     for (key, agent, refusal) in [
         (&impostor.0.account(), bens_agent, "operator"),

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`Outputs::OutDir`] | everything |
 //! | [`Outputs::Changes`] | the contents of `out/`, and of the job's own `DIR` |
-//! | [`Outputs::Project`] | everything, and the job's own `DIR/x` as `x` |
+//! | [`Outputs::Project`] | everything below the job's start directory, and its own `DIR/x` as `x` |
 //!
 //! The files from the job's `$HOME` and `/tmp` always go to the task's own directory.
 //!
@@ -74,13 +74,15 @@ enum Place {
 }
 
 impl Destination {
-    /// `work_dir` is the directory in which the task was submitted. Returns `None` if there is
+    /// `work_dir` is the directory in which the task was submitted, and `start_dir` its path in the
+    /// job. Returns `None` if there is
     /// neither a `results_dir` nor an `out`.
     pub(crate) fn open(
         task: Producer,
         outputs: Outputs,
         results_dir: Option<PathBuf>,
         work_dir: Option<&Path>,
+        start_dir: Option<&str>,
         out: Option<&Path>,
         consent: Consent,
     ) -> Result<Option<Self>> {
@@ -96,7 +98,7 @@ impl Destination {
             results_dir,
             work_dir: work_dir.map(Path::to_owned),
             out: out
-                .map(|path| Out::open(path, outputs, work_dir))
+                .map(|path| Out::open(path, outputs, work_dir, start_dir))
                 .transpose()?,
             dirs: BTreeMap::new(),
         };
@@ -361,7 +363,12 @@ impl Destination {
 }
 
 impl Out {
-    fn open(path: &Path, outputs: Outputs, work_dir: Option<&Path>) -> Result<Self> {
+    fn open(
+        path: &Path,
+        outputs: Outputs,
+        work_dir: Option<&Path>,
+        start_dir: Option<&str>,
+    ) -> Result<Self> {
         OutputDir::prepare(path)?;
         let canonical = fs::canonicalize(path)?;
 
@@ -371,9 +378,11 @@ impl Out {
             std::path::absolute(path)?.components().collect(),
             canonical.clone(),
         ];
+        let depth = start_dir.map_or(0, |dir| dir.split('/').count());
+        let top = work_dir.and_then(|dir| dir.ancestors().nth(depth));
         let mut inner = names
             .iter()
-            .filter_map(|name| name.strip_prefix(work_dir?).ok()?.to_str());
+            .filter_map(|name| name.strip_prefix(top?).ok()?.to_str());
         let in_job = inner
             .find(|name| check_path(name).is_ok())
             .map(|name| format!("{name}/"));
@@ -381,7 +390,11 @@ impl Out {
         let (prefix, second_prefix) = match outputs {
             Outputs::OutDir => (String::new(), None),
             Outputs::Changes => (format!("{OUT_DIR}/"), in_job),
-            Outputs::Project => (in_job.unwrap_or_default(), Some(String::new())),
+            Outputs::Project if top == Some(&canonical) => (String::new(), None),
+            Outputs::Project => {
+                let start = start_dir.map(|dir| format!("{dir}/")).unwrap_or_default();
+                (in_job.unwrap_or_else(|| start.clone()), Some(start))
+            }
         };
         Ok(Self {
             path: path.to_owned(),

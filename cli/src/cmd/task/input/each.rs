@@ -12,17 +12,19 @@ use mesh30k_agents_core::INPUT_BYTES_MAX;
 use mesh30k_api::tasks::{PARTS_MAX, PartSpec};
 use mesh30k_client::ApiClient;
 use mesh30k_client::blobs::{LocalEntry, LocalTree, Selection};
+use mesh30k_client::manifest::{Decisions, Manifest, Reason, Scope};
 use mesh30k_types::blob::Tree;
 use mesh30k_types::job::Mount;
 
 use super::hazards::Draft;
 use super::source::Kind;
 use super::template::{CommandLine, Placeholder, Values};
-use super::tree;
+use super::tree::{self, Root};
+use crate::sending::refuse_omissions;
 
 /// The directory in which a part finds its file. It also keeps a name with a leading dash from
 /// acting as an option.
-const INPUT_DIR: &str = "in";
+pub(super) const INPUT_DIR: &str = "in";
 /// Files in which a tool describes their directory.
 const MARKERS: [&str; 5] = [
     ".gitattributes",
@@ -33,7 +35,12 @@ const MARKERS: [&str; 5] = [
 ];
 
 /// Lists the files below `dir`, and checks that this kind of program can take them.
-pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<LocalTree> {
+pub(super) fn list(
+    dir: &Path,
+    kind: Kind,
+    selection: &Selection,
+    decisions: &Decisions,
+) -> Result<LocalTree> {
     let shown = dir.display();
     let canonical = fs::canonicalize(dir).with_context(|| format!("cannot list {shown}"))?;
     if selection.excluded.contains(&canonical) {
@@ -43,7 +50,9 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
         );
     }
 
-    let mut files = tree::list(dir, selection)?;
+    let manifest = Manifest::read(dir, Scope::Named, decisions, selection)?;
+    refuse_omissions(dir, &manifest, |reason| *reason == Reason::Secret)?;
+    let mut files = manifest.sent;
     files.retain(|name, entry| matches!(entry, LocalEntry::File(_)) && !is_metadata(name));
     if files.is_empty() {
         bail!("{shown} contains no files");
@@ -118,6 +127,7 @@ pub(super) fn store(
     files: &LocalTree,
     kind: Kind,
     line: &CommandLine,
+    root: &Root,
 ) -> Result<Vec<PartSpec>> {
     let takes_path = line.uses(Placeholder::Path);
     let is_mounted = kind == Kind::Wasm || takes_path || line.uses(Placeholder::Name);
@@ -151,7 +161,7 @@ pub(super) fn store(
 
     for (part, tree) in parts.iter_mut().zip(client.put_blob_batch(&listings)?) {
         part.mounts.push(Mount {
-            path: format!("/{INPUT_DIR}"),
+            path: format!("/{}", root.in_job(INPUT_DIR)),
             tree,
         });
     }
@@ -169,7 +179,14 @@ mod tests {
         for name in ["c", "b/x.y.jpg", "-a", ".gitkeep", "b/._x.y.jpg", ".c.swp"] {
             fs::write(dir.path().join(name), name).unwrap();
         }
-        let files = || list(dir.path(), Kind::Native, &Selection::default());
+        let files = || {
+            list(
+                dir.path(),
+                Kind::Native,
+                &Selection::default(),
+                &Decisions::default(),
+            )
+        };
         let native = drafts(&files().unwrap(), Kind::Native);
         assert_eq!(
             native
@@ -187,21 +204,42 @@ mod tests {
     }
 
     #[test]
+    fn input_with_the_name_of_a_secret_needs_a_decision() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = dir.path().canonicalize().unwrap().join("chemistry.key");
+        fs::write(&key, "C").unwrap();
+        let mut decisions = Decisions::default();
+        let files = |decisions: &Decisions| {
+            list(dir.path(), Kind::Native, &Selection::default(), decisions)
+        };
+
+        let error = files(&decisions).unwrap_err().to_string();
+        assert!(error.contains("chemistry.key"), "{error}");
+        decisions.approved.insert(key);
+        assert!(files(&decisions).unwrap().keys().eq(["chemistry.key"]));
+    }
+
+    #[test]
     fn refusals_name_the_cause() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("video.bin"), vec![0; INPUT_BYTES_MAX + 1]).unwrap();
         assert!(
-            list(dir.path(), Kind::Agent, &Selection::default())
-                .unwrap_err()
-                .to_string()
-                .contains("video.bin")
+            list(
+                dir.path(),
+                Kind::Agent,
+                &Selection::default(),
+                &Decisions::default()
+            )
+            .unwrap_err()
+            .to_string()
+            .contains("video.bin")
         );
         let in_place = Selection {
             excluded: vec![dir.path().canonicalize().unwrap()],
             ..Selection::default()
         };
         assert!(
-            list(dir.path(), Kind::Native, &in_place)
+            list(dir.path(), Kind::Native, &in_place, &Decisions::default())
                 .unwrap_err()
                 .to_string()
                 .contains("--out")

@@ -10,6 +10,7 @@ use mesh30k_api::routes;
 use mesh30k_api::tasks::{Program, TaskOptions, TaskSpec};
 use mesh30k_client::ApiClient;
 
+use crate::cmd::task::input::tree::outside_problem;
 use crate::output::note;
 
 /// These describe the host or hold its commands, so they are expected to differ.
@@ -18,8 +19,12 @@ const IGNORED_DIRS: [&str; 6] = ["/bin", "/dev", "/etc", "/proc", "/sys", "/usr/
 const TREE_WALKERS: [&str; 5] = ["cp", "du", "find", "rsync", "tar"];
 
 /// Restricts a task to the members that have the absolute paths in its arguments, or warns if it
-/// cannot.
-pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
+/// cannot. Fails if no member has one of the `local` paths, which exist on this machine.
+pub(super) fn check(
+    client: &ApiClient,
+    spec: &mut TaskSpec,
+    local: &BTreeSet<String>,
+) -> Result<()> {
     let Program::Native(program) = &spec.program else {
         return Ok(());
     };
@@ -85,6 +90,14 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
 
     let search = DataSearch { paths };
     let members = client.call(routes::SEARCH_DATA_SETS.with(&search))?;
+    let is_nowhere = |path: &&String| {
+        let mut members = members.iter();
+        members.all(|member| !member.paths.contains(*path))
+    };
+    let mut searched = search.paths.iter().filter(|path| local.contains(*path));
+    if let Some(path) = searched.find(is_nowhere) {
+        bail!("{}", outside_problem(path));
+    }
     if let Some(notice) = restrict(&mut spec.options, &search.paths, &members) {
         note(notice);
     }

@@ -73,7 +73,7 @@ enum Platform {
 
 /// An image whose layers are in the node. It is the JSON output of `task pull`.
 #[derive(Serialize)]
-struct Image {
+pub(super) struct Image {
     /// The name with its digest, or the path of an archive.
     pinned: String,
     environment: Environment,
@@ -87,20 +87,22 @@ struct Image {
 }
 
 impl ImageArgs {
+    /// Stores the image in the node, if there is one.
+    pub(super) fn store(&self, client: &ApiClient) -> Result<Option<Image>> {
+        let name = self.image.as_deref();
+        name.map(|name| Image::store(client, name, self.platform))
+            .transpose()
+    }
+
     /// Makes `program`, whose arguments and variables are complete, run in the image. `is_set` says
     /// whether the user has given a variable, which may be a secret.
-    pub(crate) fn apply(
+    pub(super) fn apply(
         &self,
-        client: &ApiClient,
+        image: Image,
         program: &mut NativeProgram,
         is_set: impl Fn(&str) -> bool,
-    ) -> Result<()> {
-        let Some(name) = &self.image else {
-            return Ok(());
-        };
-
-        let image = Image::store(client, name, self.platform)?;
-        if image.pinned != *name {
+    ) {
+        if self.image.as_ref() != Some(&image.pinned) {
             note(format_args!("using {}", image.pinned));
         }
         if let Some(dir) = &image.working_dir {
@@ -124,7 +126,6 @@ impl ImageArgs {
             .env
             .extend(image.env.into_iter().filter(|(name, _)| !is_set(name)));
         program.environment = Some(image.environment);
-        Ok(())
     }
 }
 
@@ -147,6 +148,10 @@ impl Pull {
 }
 
 impl Image {
+    pub(super) fn sets(&self, variable: &str) -> bool {
+        self.env.contains_key(variable)
+    }
+
     fn store(client: &ApiClient, name: &str, platform: Option<Platform>) -> Result<Self> {
         let platform = platform.unwrap_or(if ARCH == "aarch64" {
             Platform::Arm64

@@ -1,27 +1,31 @@
 //! The options of `mesh30k run` that say what each part gets: files, variables, packages and
 //! resources.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::env::VarError;
+use std::path::Path;
 
 use anyhow::{Result, bail};
-use clap::{ArgGroup, Args};
+use clap::{ArgGroup, Args, ValueEnum};
 use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
+use mesh30k_client::manifest::{Decisions, Placeholders};
+use mesh30k_native::is_set_by_host;
 use mesh30k_types::checkpoint::CheckpointPolicy;
 use mesh30k_types::connectivity::{Connectivity, RANKS_MAX, Ranks};
 use mesh30k_types::host_dir::{CACHE_HOME, HostDir};
 use mesh30k_types::job::Limits;
 use mesh30k_types::native::{Outputs, ResourceRequest};
 
-use super::image::ImageArgs;
+use super::image::{Image, ImageArgs};
+use super::locale;
 use crate::cmd::task::forward::PortMapping;
 use crate::cmd::task::input::source::{Kind, Restriction};
 use crate::cmd::task::input::template::{Placeholder, Template};
-use crate::cmd::task::input::tree::{MountArg, Mounts, job_path};
+use crate::cmd::task::input::tree::{MountArg, Mounts, Root, job_path};
 use crate::cmd::task::limits::LimitArgs;
 use crate::cmd::task::{environment, quantity};
-use crate::output::note;
+use crate::sending::SendArgs;
 use crate::time_zone::time_zone;
 use crate::when::Span;
 
@@ -31,17 +35,27 @@ const IDLE_TIMEOUT_MS_DEFAULT: u64 = 3_600_000;
 const NODE_COMMANDS: [&str; 5] = ["node", "npm", "npx", "pnpm", "yarn"];
 const NODE_MODULES: &str = "node_modules";
 const PYTHONPATH: &str = "PYTHONPATH";
+const TZ: &str = "TZ";
 /// The options that give a task several independent parts.
 const MANY_PARTS: [&str; 4] = ["each", "array", "split", "all"];
+
+/// The values of `--untracked`.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Untracked {
+    /// With --project, also send the files that git would add.
+    Send,
+    /// Run as if the files that are not sent did not exist.
+    LeaveOut,
+}
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("saved").args(["checkpoint", "port"]).multiple(true))]
 pub(super) struct JobArgs {
-    /// Run a native job in a copy of the current directory, with the files that git tracks or would
-    /// add.
+    /// Run a native job in a copy of your repository, with the files that git tracks.
     ///
-    /// The copy has the same absolute path, which the hosts learn. Ignored files and secrets stay
-    /// on this machine, and a warning names them; --mount sends them.
+    /// The copy has the same absolute path, and the job starts in the current directory. In a
+    /// terminal, the command asks once about untracked files. A part that reads a file which was
+    /// not sent fails.
     #[arg(long, help_heading = "Input")]
     pub(crate) project: bool,
     /// Give every part this local directory or file; can be repeated.
@@ -51,6 +65,11 @@ pub(super) struct JobArgs {
     /// last name.
     #[arg(long, value_name = "PATH[:DEST]", help_heading = "Input")]
     pub(super) mount: Vec<MountArg>,
+    #[command(flatten)]
+    sending: SendArgs,
+    /// Decide about all files that git does not track, and that you have not named.
+    #[arg(long, value_name = "DECISION", help_heading = "Input")]
+    untracked: Option<Untracked>,
     /// Run only on hosts that offer this data set, and link it read-only at DEST, by default NAME;
     /// can be repeated.
     ///
@@ -71,6 +90,10 @@ pub(super) struct JobArgs {
     /// hosts can read it.
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, help_heading = "Environment")]
     env: Vec<(String, Option<String>)>,
+    /// Keep this variable of your shell from a native job, although its code mentions it; can be
+    /// repeated.
+    #[arg(long, value_name = "NAME", help_heading = "Environment")]
+    no_env: Vec<String>,
     /// Run a native job with the packages of a virtual or conda environment, an environment.yml, a
     /// requirements.txt or a pyproject.toml.
     ///
@@ -80,7 +103,7 @@ pub(super) struct JobArgs {
     #[arg(long, value_name = "FILE", help_heading = "Environment")]
     environment: Option<String>,
     #[command(flatten)]
-    image: ImageArgs,
+    pub(super) image: ImageArgs,
     /// Let a native job use the network; it then runs only on hosts that allow this.
     #[arg(long, help_heading = "Environment")]
     allow_network: bool,
@@ -145,11 +168,13 @@ pub(super) struct JobArgs {
 }
 
 impl JobArgs {
-    pub(super) fn restrictions(&self) -> [Restriction; 20] {
+    pub(super) fn restrictions(&self) -> [Restriction; 22] {
         [
             ("--project", self.project, &[Kind::Native]),
             ("--mount", !self.mount.is_empty(), Kind::JOBS),
             ("--env", !self.env.is_empty(), Kind::JOBS),
+            ("--no-env", !self.no_env.is_empty(), &[Kind::Native]),
+            ("--untracked", self.untracked.is_some(), &[Kind::Native]),
             ("--memory", self.limits.memory.is_some(), Kind::JOBS),
             ("--max-output", self.limits.max_output.is_some(), Kind::JOBS),
             ("--fuel", self.fuel.is_some(), &[Kind::Wasm]),
@@ -183,16 +208,20 @@ impl JobArgs {
     }
 
     /// Adds these options and the shared arguments to `program`, and stores its environment and
-    /// mounts in the node.
-    pub(crate) fn apply(
+    /// mounts in the node. Returns the placeholders that it gets.
+    pub(super) fn apply(
         &self,
         client: &ApiClient,
         program: &mut Program,
         args: &[String],
         mounts: &mut Mounts,
-    ) -> Result<()> {
-        let env: BTreeMap<_, _> = self
-            .variables()
+        image: Option<Image>,
+    ) -> Result<Placeholders> {
+        let root = mounts.root().clone();
+        let variables = self.variables(&root);
+        let mut placeholders = Placeholders::default();
+        let env: BTreeMap<_, _> = variables
+            .clone()
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)))
             .collect();
@@ -203,11 +232,16 @@ impl JobArgs {
                 program.args.extend_from_slice(args);
                 program.env = env;
                 program.limits = self.limits();
-                program.mounts.extend(mounts.store(client, Kind::Wasm)?);
+                program
+                    .mounts
+                    .extend(mounts.store(client, Kind::Wasm, &placeholders)?);
             }
             Program::Native(program) => {
                 program.args = args.to_vec();
                 program.env = env;
+                if let Some(zone) = time_zone().filter(|_| !variables.contains_key(TZ)) {
+                    program.env.insert(TZ.to_owned(), zone);
+                }
                 program.resources = self.resources()?;
                 program.outputs = if self.project {
                     Outputs::Project
@@ -215,17 +249,17 @@ impl JobArgs {
                     Outputs::Changes
                 };
                 program.working_dir = mounts.working_dir();
-                program.data.clone_from(&self.data);
-                program.caches.clone_from(&self.cache);
+                program.start_dir = Some(root.start.clone()).filter(|dir| !dir.is_empty());
+                program.data = placed(&self.data, &root);
+                program.caches = placed(&self.cache, &root);
                 program.needs_network = self.allow_network;
                 program.connectivity = self.connectivity();
-                program.checkpoint = self.checkpoint_policy();
+                program.checkpoint = self.checkpoint_policy(&root);
                 program.is_idempotent = self.idempotent;
 
-                if self.image.image.is_some() {
-                    let variables = self.variables();
+                if let Some(image) = image {
                     self.image
-                        .apply(client, program, |name| variables.contains_key(name))?;
+                        .apply(image, program, |name| variables.contains_key(name));
                 } else {
                     environment::apply(
                         client,
@@ -236,15 +270,38 @@ impl JobArgs {
                     )?;
                 }
 
-                program.mounts = mounts.store(client, Kind::Native)?;
+                placeholders = mounts.placeholders()?;
+                program.mounts = mounts.store(client, Kind::Native, &placeholders)?;
+
+                // An image has its own locale.
+                let has_locale = variables.keys().any(|name| locale::is_variable(name));
+                if !has_locale && self.image.image.is_none() {
+                    locale::apply(client, program)?;
+                }
             }
         }
-        Ok(())
+        Ok(placeholders)
+    }
+
+    /// Returns what the options decide about local files.
+    pub(super) fn decisions(&self) -> Result<Decisions> {
+        let approves_untracked = self.untracked == Some(Untracked::Send);
+        if approves_untracked && !self.project {
+            bail!(
+                "`--untracked send` needs --project; to send the current directory, use --mount ."
+            );
+        }
+        Ok(Decisions {
+            approves_untracked,
+            declines_rest: self.untracked == Some(Untracked::LeaveOut),
+            ..self.sending.decisions()?
+        })
     }
 
     /// Returns the `--mount` arguments, and what the command line `args` would use in a local run:
-    /// the packages of a Node.js project, and the path of `--checkpoint`.
-    pub(crate) fn mounts(&self, args: &[String]) -> Vec<MountArg> {
+    /// the packages of a Node.js project, and the path of `--checkpoint`. Also returns notices.
+    pub(crate) fn mounts(&self, args: &[String]) -> (Vec<MountArg>, Vec<String>) {
+        let mut notices = Vec::new();
         let mut mounts = self.mount.clone();
 
         let runs_node = args
@@ -262,13 +319,13 @@ impl JobArgs {
             && let Some(mount) = MountArg::if_present(path, self.project)
         {
             if !std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
-                note(format_args!(
+                notices.push(format!(
                     "the job starts with the checkpoint that is in {path}"
                 ));
             }
             mounts.insert(0, mount);
         }
-        mounts
+        (mounts, notices)
     }
 
     fn connectivity(&self) -> Connectivity {
@@ -285,22 +342,22 @@ impl JobArgs {
         }
     }
 
-    fn checkpoint_policy(&self) -> Option<CheckpointPolicy> {
+    fn checkpoint_policy(&self, root: &Root) -> Option<CheckpointPolicy> {
         let interval_ms = match (self.checkpoint_interval, &self.checkpoint) {
             (Some(span), _) => span.ms,
             (None, Some(_)) => CHECKPOINT_INTERVAL_MS_DEFAULT,
             (None, None) => return None,
         };
         Some(CheckpointPolicy {
-            path: self.checkpoint.clone(),
+            path: self.checkpoint.as_ref().map(|path| root.in_job(path)),
             interval_ms,
         })
     }
 
     /// Returns the variables that were given without a value.
-    pub(super) fn secrets(&self) -> Result<Secrets> {
+    pub(super) fn secrets(&self, root: &Root) -> Result<Secrets> {
         read_secrets(
-            self.variables()
+            self.variables(root)
                 .into_iter()
                 .filter_map(|(name, value)| value.is_none().then_some(name)),
         )
@@ -323,30 +380,35 @@ impl JobArgs {
         Ok(())
     }
 
-    /// Returns the variables of this process that have a value, and that the job does not get.
-    pub(super) fn unsent_variables(&self) -> BTreeMap<String, String> {
-        let sent = self.variables();
-        std::env::vars_os()
-            .map(|(name, value)| {
-                (
-                    name.to_string_lossy().into_owned(),
-                    value.to_string_lossy().into_owned(),
-                )
+    /// Returns the variables of this process that have a value, that the job does not get, and that
+    /// no option decides.
+    pub(super) fn unsent_variables(&self, root: &Root, image: Option<&Image>) -> BTreeSet<String> {
+        let sent = self.variables(root);
+        let with_value = std::env::vars_os().filter(|(_, value)| !value.is_empty());
+        with_value
+            .filter_map(|(name, _)| name.into_string().ok())
+            .filter(|name| {
+                !(sent.contains_key(name)
+                    || self.no_env.contains(name)
+                    || is_set_by_host(name, self.connectivity())
+                    || image.is_some_and(|image| image.sets(name)))
             })
-            .filter(|(name, value)| !value.is_empty() && !sent.contains_key(name))
             .collect()
     }
 
-    /// Returns the job's variables. The last `--env` for a name wins. A project also gets this
-    /// machine's time zone, and a `PYTHONPATH` that stays inside it.
-    fn variables(&self) -> BTreeMap<String, Option<String>> {
+    /// Passes on variables of this process as secrets, as `--env NAME` does.
+    pub(super) fn pass_variables(&mut self, names: Vec<String>) {
+        self.env.extend(names.into_iter().map(|name| (name, None)));
+    }
+
+    /// Returns the job's variables. The last `--env` for a name wins. A project also gets a
+    /// `PYTHONPATH` that stays inside it.
+    fn variables(&self, root: &Root) -> BTreeMap<String, Option<String>> {
         let mut variables = BTreeMap::new();
-        if self.project {
-            for (name, value) in [("TZ", time_zone()), (PYTHONPATH, project_python_path())] {
-                if value.is_some() {
-                    variables.insert(name.to_owned(), value);
-                }
-            }
+        if let Some(list) = project_python_path(root)
+            && !self.no_env.iter().any(|name| name == PYTHONPATH)
+        {
+            variables.insert(PYTHONPATH.to_owned(), Some(list));
         }
 
         variables.extend(self.env.iter().cloned());
@@ -371,16 +433,27 @@ impl JobArgs {
     }
 }
 
-/// Returns this process's `PYTHONPATH` if all of its directories are in the current one. They then
-/// have the same paths in a job with `--project`.
-fn project_python_path() -> Option<String> {
-    let list = std::env::var(PYTHONPATH).ok()?;
-    let project = std::fs::canonicalize(".").ok()?;
+/// Returns this process's `PYTHONPATH` if all of its directories are in the project. They then have
+/// the same paths in the job.
+fn project_python_path(root: &Root) -> Option<String> {
+    let list = std::env::var(PYTHONPATH).ok().filter(|_| root.is_project)?;
     let is_inside = std::env::split_paths(&list).all(|dir| {
-        let inner = dir.strip_prefix(&project).unwrap_or(&dir);
-        inner.is_relative() && !inner.iter().any(|name| name == "..")
+        let dir = root.current().join(dir);
+        let real = dir.canonicalize().unwrap_or(dir);
+        real.starts_with(&root.top) && !real.iter().any(|name| name == "..")
     });
     (is_inside && !list.is_empty()).then_some(list)
+}
+
+/// Makes the destinations of data sets or caches relative to the job's top directory.
+fn placed(dirs: &[HostDir], root: &Root) -> Vec<HostDir> {
+    let mut dirs = dirs.to_vec();
+    for dir in &mut dirs {
+        if !Path::new(&dir.destination).starts_with("~") {
+            dir.destination = root.in_job(&dir.destination);
+        }
+    }
+    dirs
 }
 
 /// Takes the values of secrets from this process's environment.

@@ -7,13 +7,13 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use mesh30k_api::tokens::OWNER_TOKEN_FILE;
+use mesh30k_client::manifest;
 use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 
 use crate::error::ToolError;
 
 /// A directory that contains one of these files is a node's data directory.
 const NODE_FILES: [&str; 2] = [OWNER_TOKEN_FILE, "keys/account.key"];
-const SECRET_EXTENSIONS: [&str; 2] = ["key", "token"];
 /// The first bytes of a node's backup. It contains the node's keys, and may have any name.
 const BACKUP_MAGIC: &[u8] = b"mesh30k backup ";
 const RULES: Rules = Rules {
@@ -23,7 +23,7 @@ const RULES: Rules = Rules {
 
 /// The local files that tools may use.
 ///
-/// Hidden files, files named `*.key` or `*.token`, and the data directory of any node are always
+/// Hidden files, the likely secrets of the [`manifest`], and the data directory of any node are always
 /// refused.
 #[derive(Clone, Debug, Default)]
 pub struct Directories {
@@ -79,9 +79,9 @@ impl Directories {
             )));
         };
 
-        if self.is_secret(&real) {
+        if self.is_secret(&real) || manifest::is_secret(&real, &root) {
             return Err(refuse(
-                "keys, tokens and a node's data directory are never allowed",
+                "likely secrets and a node's data directory are never allowed",
             ));
         }
         if below.iter().any(is_hidden) {
@@ -94,7 +94,7 @@ impl Directories {
         Ok(Confined { root, below })
     }
 
-    /// Returns whether a resolved path may hold keys or tokens.
+    /// Returns whether a resolved path may hold a node's keys or tokens.
     fn is_secret(&self, real: &Path) -> bool {
         self.secret
             .iter()
@@ -102,9 +102,6 @@ impl Directories {
             || real
                 .ancestors()
                 .any(|directory| NODE_FILES.iter().any(|file| directory.join(file).exists()))
-            || SECRET_EXTENSIONS
-                .iter()
-                .any(|extension| real.extension() == Some(extension.as_ref()))
     }
 
     /// Like [`Self::confine`], for a directory that may not exist yet.
@@ -139,10 +136,14 @@ impl Confined {
         Ok(bytes)
     }
 
-    /// Returns the visible entries of a directory, but no more than `count_max` + 1. Each must be
-    /// confined before use.
+    /// Returns all entries of a directory, but no more than `count_max` + 1. Each must be confined
+    /// before use.
     pub(super) fn list(&self, count_max: usize) -> Result<Vec<PathBuf>, ConfinedError> {
-        let directory = self.open_root()?.directory(&self.below)?;
+        let rules = Rules {
+            allows_hidden: true,
+            ..RULES
+        };
+        let directory = ConfinedDir::open_canonical(&self.root, rules)?.directory(&self.below)?;
         directory
             .names()?
             .take(count_max + 1)
@@ -202,10 +203,11 @@ mod tests {
             "project/node/db",
             "project/store/a",
         ];
-        for file in private
-            .into_iter()
-            .chain(["project/a.key", "project/sub/plain"])
-        {
+        for file in private.into_iter().chain([
+            "project/a.key",
+            "project/credentials.json",
+            "project/sub/plain",
+        ]) {
             fs::create_dir_all(home.join(file).parent().unwrap()).unwrap();
             fs::write(home.join(file), file).unwrap();
         }
@@ -248,7 +250,14 @@ mod tests {
             "missing/../../outside",
         ];
         for path in escapes.into_iter().chain([
-            ".ssh/id", ".git/new", "node/db", "node/new", "db", "store/a", "a.key",
+            ".ssh/id",
+            ".git/new",
+            "node/db",
+            "node/new",
+            "db",
+            "store/a",
+            "a.key",
+            "credentials.json",
         ]) {
             assert!(confine(path).is_err(), "{path}");
         }

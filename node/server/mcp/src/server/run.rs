@@ -7,6 +7,7 @@ use mesh30k_api::calls::{AgentAddress, CallProgram, CallRequest, Content, OwnerL
 use mesh30k_api::mesh::{FindParams, FoundRow};
 use mesh30k_api::routes;
 use mesh30k_api::status::Status;
+use mesh30k_client::manifest::is_local_state;
 use mesh30k_client::operations::FOUND_MAX;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_sandbox::{check_module_header, programs};
@@ -309,7 +310,7 @@ impl Input {
         Ok(Content::new(bytes))
     }
 
-    /// Adds a file, or all visible files below a directory. The limit on paths also ends a cycle of
+    /// Adds a file, or all files below a directory, except for caches and the state of tools. The limit on paths also ends a cycle of
     /// symbolic links.
     fn add_tree(&mut self, path: &Path) -> Result<(), ToolError> {
         let mut pending = vec![(
@@ -327,9 +328,11 @@ impl Input {
 
             let confined = self.directories.confine(&local)?;
             if confined.path().is_dir() {
-                let names = confined
+                let mut names = confined
                     .list(LOCAL_PATHS_MAX)
                     .map_err(|error| unreadable(&local, error))?;
+                // Any other entry that cannot be sent is an error, because the program would miss it.
+                names.retain(|name| !is_local_state(&confined.path().join(name)));
                 pending.extend(
                     names
                         .iter()
@@ -370,10 +373,10 @@ mod tests {
     #[test]
     fn directories_are_read_within_the_limits() {
         let home = tempfile::tempdir().unwrap();
-        for directory in ["data/deep", "cycle", "large", "leak"] {
+        for directory in ["data/deep", "cycle", "large", "leak", "zarr"] {
             fs::create_dir_all(home.path().join(directory)).unwrap();
         }
-        for file in ["data/a", "data/deep/b", "data/.env"] {
+        for file in ["data/a", "data/deep/b", "data/.DS_Store", "zarr/.zarray"] {
             fs::write(home.path().join(file), file).unwrap();
         }
         fs::File::create(home.path().join("large/a"))
@@ -403,6 +406,7 @@ mod tests {
             ("cycle", "at most"),
             ("large", "exceed"),
             ("leak", "outside"),
+            ("zarr", "hidden"),
             ("none", "No such"),
         ] {
             assert!(

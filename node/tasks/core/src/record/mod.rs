@@ -340,6 +340,7 @@ impl TaskRecord {
             secret_names: submission.spec.options.secrets.names(),
             output_dir: submission.spec.options.output_dir.clone(),
             work_dir: submission.spec.options.work_dir.clone(),
+            start_dir: submission.spec.program.start_dir().map(str::to_owned),
             outputs: submission.spec.program.outputs(),
             is_settled: self.is_settled,
             version,

@@ -25,6 +25,7 @@ use super::confinement::exposure::{Exposure, Rule, Secrets};
 use super::confinement::offline::Attempts;
 use super::confinement::{image, working_dir};
 use super::files::log::Log;
+use super::files::placeholders::Watcher;
 use super::files::workspace::Workspace;
 use super::files::{archive, caches};
 use super::init::Totals;
@@ -62,6 +63,7 @@ pub(super) struct Sandbox {
     init: Option<Init>,
     attempts: Attempts,
     ranking: Ranking,
+    placeholders: Watcher,
     /// Whether the last program ended by itself, within its limits.
     has_ended_normally: bool,
     /// The warnings that the next part prints. They concern all parts, which need not repeat them.
@@ -78,6 +80,7 @@ impl Sandbox {
             init: None,
             attempts: Attempts::default(),
             ranking,
+            placeholders: Watcher::default(),
             has_ended_normally: false,
             warnings: Vec::new(),
         })
@@ -131,10 +134,12 @@ impl Sandbox {
             .checkpoint
             .as_ref()
             .map(|plan| Checkpointer::start(launch, plan, workspace, channel, &mut logs));
+        self.placeholders.arm(launch, workspace)?;
         let files = Files {
             workspace,
             meter: &meter,
             ranking: &self.ranking,
+            placeholders: &mut self.placeholders,
             checkpointer: checkpointer.transpose()?,
         };
 
@@ -161,6 +166,11 @@ impl Sandbox {
                 )?;
 
                 let mut ending = ending?;
+                if ending.exit != Exit::Stopped
+                    && let Some(exit) = self.placeholders.verdict(workspace)?
+                {
+                    ending.exit = exit;
+                }
                 let has_tried_network = self.attempts.take()?;
                 explain(launch, workspace, has_tried_network, &mut ending, stderr)?;
                 ending

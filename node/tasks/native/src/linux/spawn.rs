@@ -15,6 +15,7 @@ use std::time::Duration;
 use mesh30k_platform::descriptors;
 use mesh30k_platform::launch::COMMAND_PREFIX;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::native::LOCALE_DIR;
 use rustix::process::{self, Pid, Rlimit, WaitOptions};
 use rustix::thread::CpuSet;
 use rustix::time::ClockId;
@@ -390,7 +391,12 @@ fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
     let mut env: BTreeMap<&str, OsString> =
         [("HOME", home.into()), ("TMPDIR", temp_dir.clone().into())].into();
     // Unlike `PWD`, `MESH30K_WORK_DIR` stays the same when the job changes its directory.
-    env.extend(["PWD", "MESH30K_WORK_DIR"].map(|name| (name, work_dir.as_os_str().to_owned())));
+    env.insert("MESH30K_WORK_DIR", work_dir.as_os_str().to_owned());
+    let work_dir = HostPath(start_dir(launch, &work_dir));
+    env.insert("PWD", work_dir.as_os_str().to_owned());
+    if launch.mounts.iter().any(|it| it.path.ends_with(LOCALE_DIR)) {
+        env.insert("LOCPATH", temp_dir.join(LOCALE_DIR).into());
+    }
     if launch.confinement == Confinement::Landlock {
         // Java ignores TMPDIR.
         env.insert(
@@ -423,6 +429,13 @@ fn command(launch: &Launch, workspace: &Workspace, path: &Path) -> Command {
             Confinement::Landlock | Confinement::Unconfined => None,
         },
     }
+}
+
+/// Returns the directory in which the program starts, if its working directory is at `work_dir`.
+pub(super) fn start_dir(launch: &Launch, work_dir: &Path) -> PathBuf {
+    let mut dir = work_dir.to_owned();
+    dir.extend(&launch.start_dir);
+    dir
 }
 
 /// The files of the commands that a sandbox has run, by name and search path.
@@ -500,8 +513,10 @@ impl Commands {
             None => {}
         }
 
-        let on_host =
-            |path: &Path| work_dir.join(path.strip_prefix(&workspace.seen_as).unwrap_or(path));
+        let on_host = |path: &Path| match path.strip_prefix(&workspace.seen_as) {
+            Ok(inner) => work_dir.join(inner),
+            Err(_) => start_dir(launch, &work_dir).join(path),
+        };
         let is_visible =
             |path: &&PathBuf| view::resolve(launch.confinement, &access, &on_host(path)).is_some();
         let executable = candidates

@@ -20,6 +20,7 @@ use super::checkpoint::{Checkpointer, SAVE_WAIT};
 use super::files::caches::CacheUsage;
 use super::files::changes;
 use super::files::log::Log;
+use super::files::placeholders::Watcher;
 use super::files::workspace::{DiskMeter, Workspace};
 use super::hold::{self, Hold, Step};
 use super::init::{Report, Totals};
@@ -73,6 +74,7 @@ pub(super) struct Files<'a> {
     pub(super) workspace: &'a Workspace,
     pub(super) meter: &'a DiskMeter,
     pub(super) ranking: &'a Ranking,
+    pub(super) placeholders: &'a mut Watcher,
     pub(super) checkpointer: Option<Checkpointer<'a>>,
 }
 
@@ -88,6 +90,7 @@ pub(super) fn supervise(
         workspace,
         meter: disk,
         ranking,
+        placeholders,
         checkpointer,
     }: Files<'_>,
 ) -> Result<Ending, Failure> {
@@ -110,6 +113,7 @@ pub(super) fn supervise(
         workspace,
         disk,
         ranking,
+        placeholders,
         checkpointer,
         logs,
         hold,
@@ -163,6 +167,7 @@ struct Supervisor<'a> {
     checkpointer: Option<Checkpointer<'a>>,
     disk: &'a DiskMeter,
     ranking: &'a Ranking,
+    placeholders: &'a mut Watcher,
     logs: &'a mut [Log; 2],
     /// Set until a held part starts.
     hold: Option<Hold>,
@@ -350,9 +355,14 @@ impl Supervisor<'_> {
             }
             previous = now;
 
+            let placeholder_exit = self.placeholders.poll()?;
+
             // A program that has ended keeps its exit, so its report comes before the node's
             // requests.
             if has_report && let Some(exit) = self.read_report()? {
+                return Ok(exit);
+            }
+            if let Some(exit) = placeholder_exit {
                 return Ok(exit);
             }
             if let Some(exit) = self.apply_node_requests()? {
@@ -366,6 +376,7 @@ impl Supervisor<'_> {
                     self.launch.outputs,
                     &query,
                 )))?;
+                self.placeholders.ignore_own_listings()?;
             }
             if std::mem::take(&mut self.channel.wanted.needs_portal) {
                 let checked = self
@@ -395,6 +406,7 @@ impl Supervisor<'_> {
                 if limit.is_none() && self.advance_checkpoint()? {
                     previous = sys::time(ClockId::Monotonic);
                 }
+                self.placeholders.ignore_own_listings()?;
             }
 
             if let Some(exit) = limit {
@@ -883,7 +895,7 @@ impl Supervisor<'_> {
             .file_pace
             .run_if_due(state.active, SLOW_PAUSE_MAX, || {
                 let unnamed = Unnamed::of(processes, self.init.memfd_paths());
-                let disk = Walk::of(&self.disk.dirs);
+                let disk = Walk::skipping(&self.disk.dirs, self.placeholders.empty_directories());
                 let shared = Walk::of(std::slice::from_ref(&self.disk.shared_memory));
 
                 let elsewhere = Usage {

@@ -178,6 +178,7 @@ impl Host {
             stdin: BlobRef::of(b"input"),
             mounts: Vec::new(),
             working_dir: None,
+            start_dir: None,
             outputs: Outputs::OutDir,
             data: Vec::new(),
             caches: Vec::new(),

@@ -13,6 +13,7 @@ mod images;
 mod lifecycle;
 mod limits;
 mod missing;
+mod placeholders;
 mod programs;
 mod reuse;
 mod snapshots;

@@ -104,6 +104,11 @@ impl FileSystem {
             return Err(SandboxError::BadModule(text.to_owned()).into());
         }
 
+        if entry.is_placeholder() {
+            let text = "a mount has a placeholder, which only native jobs support";
+            return Err(SandboxError::BadModule(text.to_owned()).into());
+        }
+
         let mut dir = ROOT;
         let mut names = path.filter(|name| !name.is_empty()).peekable();
         while let Some(name) = names.next() {

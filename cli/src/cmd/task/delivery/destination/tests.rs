@@ -68,6 +68,7 @@ impl Project {
             outputs,
             results_dir,
             Some(&root),
+            None,
             out.as_deref(),
             consent,
         )
@@ -225,7 +226,15 @@ fn own_directory_inside_the_project_takes_only_data() {
     let results_dir = Some(home.path().join("data"));
     let work_dir = Some(home.path());
     let consent = Consent::default();
-    let opened = Destination::open(task, Outputs::Project, results_dir, work_dir, None, consent);
+    let opened = Destination::open(
+        task,
+        Outputs::Project,
+        results_dir,
+        work_dir,
+        None,
+        None,
+        consent,
+    );
     let mut dir = opened.unwrap().unwrap().create(Place::Own).unwrap();
     let origin = Origin::new(0, "", Ending::Succeeded);
     dir.save(&origin, "a.test.js", false, |_| Ok(())).unwrap();

@@ -2,28 +2,24 @@
 //! `reads/{sample}.fq`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use anyhow::{Result, bail};
 use mesh30k_api::tasks::PartSpec;
 use mesh30k_client::ApiClient;
 use mesh30k_client::blobs::{LocalEntry, LocalTree, Selection};
+use mesh30k_client::manifest::{Manifest, Scope};
 use mesh30k_terminal::count;
 use mesh30k_types::blob::Tree;
 use mesh30k_types::job::Mount;
 
-use super::{
-    Mounts, OUT, Reference, SHOWN_MAX, ends_word, is_below, mount_hint, omissions, reference,
-    relative, select, store_files, summary,
-};
+use super::named::{Reference, ends_word};
+use super::{Mounts, OUT, SHOWN_MAX, is_below, relative, store_files, summary};
 use crate::cmd::task::input::hazards::{Draft, option_value};
 use crate::cmd::task::input::source::Kind;
 use crate::cmd::task::input::template::{Placeholder, Template};
 
 /// Where to look for the files of parts.
 pub(in crate::cmd::task) struct Search<'a> {
-    /// The canonical current directory.
-    pub(in crate::cmd::task) current: &'a Path,
     pub(in crate::cmd::task) selection: &'a Selection,
     /// Whether earlier tasks may still write a missing file.
     pub(in crate::cmd::task) has_dependencies: bool,
@@ -43,7 +39,9 @@ enum Found {
     Nothing,
     /// All parts have it anyway.
     Shared,
+    /// It has a placeholder.
     Unsent,
+    Outside,
     /// The part gets it under this path.
     Own(String),
 }
@@ -67,51 +65,47 @@ impl Search<'_> {
         }
         let mounted = mounts.merged();
         let mut known = BTreeMap::<String, Found>::new();
-        let mut unsent = BTreeSet::new();
-        let mut unmatched_dirs = BTreeSet::new();
+        let top = mounts.root.top.clone();
         for (word, is_redirected) in words {
             let mut missing = Vec::new();
             let mut example = None;
             for (part, names) in parts.iter().zip(&mut own.names) {
                 // An empty value stands for an optional file. `data/{x}` must not send all of
                 // `data/` then.
-                let path = mounts.within_project(word.expand(&part.values));
+                let written = word.expand(&part.values);
+                let path = mounts.root.resolve(&written);
                 if word
                     .placeholders()
                     .any(|used| part.values.get(used).is_empty())
-                    && !self.current.join(&path).is_file()
+                    && !top.join(&path).is_file()
                 {
                     continue;
                 }
                 if !known.contains_key(&path) {
                     known.insert(
                         path.clone(),
-                        self.look_up(&path, mounts, &mounted, &mut own.files)?,
+                        self.look_up(&written, mounts, &mounted, &mut own.files)?,
                     );
                 }
                 match &known[&path] {
-                    Found::Nothing if path.contains(['.', '/']) => missing.push((&part.name, path)),
+                    Found::Nothing if written.contains(['.', '/']) => {
+                        missing.push((&part.name, written))
+                    }
                     Found::Nothing | Found::Shared => {}
-                    Found::Unsent => _ = unsent.insert(path),
-                    Found::Own(_) if path.starts_with('-') => {
-                        bail!("the file name {path:?} would act as an option; add the prefix ./")
+                    Found::Unsent => mounts.note_mention(&written),
+                    Found::Outside => mounts.check_outside(&written)?,
+                    Found::Own(_) if written.starts_with('-') => {
+                        bail!("the file name {written:?} would act as an option; add the prefix ./")
                     }
                     Found::Own(name) => {
                         names.insert(name.clone());
-                        example.get_or_insert(path);
+                        example.get_or_insert(written);
                     }
                 }
             }
             let Some(example) = example else {
-                unmatched_dirs.extend(
-                    word.prefix()
-                        .rsplit_once('/')
-                        .map(|(dir, _)| mounts.within_project(dir.to_owned()))
-                        .filter(|_| {
-                            parts.is_empty()
-                                || missing.iter().any(|(_, path)| !path.contains(ends_word))
-                        }),
-                );
+                // A pattern such as `reads/{sample}_*.fq` names no file, but needs its directory.
+                mounts.note_mention(word.prefix());
                 continue;
             };
             let Some((name, path)) = missing
@@ -126,77 +120,62 @@ impl Search<'_> {
                 count(missing.len(), "part")
             );
             // The others may be the results of an earlier run.
-            if !mounts.is_project()
+            if !mounts.root.is_project
                 && !self
                     .selection
                     .excluded
                     .iter()
-                    .any(|dir| self.current.join(path).starts_with(dir))
+                    .any(|dir| top.join(path).starts_with(dir))
             {
                 bail!("{problem}. If that is intended, send the existing files with --mount");
             }
             own.notices.insert(format!("warning: {problem}"));
         }
-        // A pattern such as `reads/{sample}_*.fq` names no file, but needs its directory.
-        let is_unsent =
-            |dir: &&String| reference(dir, self.current, &mounted, mounts.is_project()).is_some();
-        let dirs = unmatched_dirs
-            .iter()
-            .filter(|_| !self.has_dependencies)
-            .filter(is_unsent);
-        own.notices.extend(
-            dirs.chain(unsent.iter().take(SHOWN_MAX))
-                .map(|path| mount_hint(path)),
-        );
         if !own.files.is_empty() {
             own.notices.insert(format!(
                 "sending {}, each to the parts that name it",
                 summary(own.files.keys(), SHOWN_MAX)
             ));
         }
-        mounts.omitted.retain(|path, _| {
-            !path
-                .to_str()
-                .is_some_and(|name| own.files.contains_key(name))
-        });
+        mounts.uses_local_files |= !own.files.is_empty();
         Ok(own)
     }
 
-    /// Adds what `path` names to `files`, if it may be sent.
+    /// Adds what `word` names to `files`, if it may be sent.
     fn look_up(
         &self,
-        path: &str,
+        word: &str,
         mounts: &mut Mounts,
         mounted: &LocalTree,
         files: &mut LocalTree,
     ) -> Result<Found> {
-        let local = self.current.join(path);
+        let path = mounts.root.resolve(word);
+        let local = mounts.root.top.join(&path);
         // Most words are not paths, so any error means only that there is nothing to send.
         let Ok(target) = local.canonicalize() else {
             return Ok(Found::Nothing);
         };
 
-        let otherwise = match reference(path, self.current, mounted, mounts.is_project()) {
+        let otherwise = match mounts.reference(&path, mounted) {
             Some(Reference::File(name)) => {
                 files.insert(name.clone(), LocalEntry::File(local));
                 return Ok(Found::Own(name));
             }
             Some(Reference::Unsent) => Found::Unsent,
+            Some(Reference::Outside) => return Ok(Found::Outside),
             // A project's directory may have ignored files.
-            None if mounts.is_project() && target.is_dir() && target == local => Found::Shared,
+            None if mounts.root.is_project && target.is_dir() && target == local => Found::Shared,
             None => return Ok(Found::Shared),
         };
 
         // `--mount` could give a directory or the target of an outer link only to all parts. A word
         // without a slash, such as `train`, may equal the name of a directory by chance.
-        let is_allowed = (self.selection.follows_links || target.starts_with(self.current))
-            && ![&local, &target]
-                .into_iter()
-                .any(|path| omissions::is_secret(path, self.current))
-            && (target.is_file() || target.is_dir() && path.contains('/'));
+        let is_allowed = (self.selection.follows_links || target.starts_with(&mounts.root.top))
+            && !mounts.stays(&local, &target)
+            && (target.is_file() || target.is_dir() && word.contains('/'));
         let is_input =
-            |name: &String| !name.is_empty() && (mounts.is_project() || !is_below(name, OUT));
-        let Some(name) = relative(path).filter(|name| is_allowed && is_input(name)) else {
+            |name: &String| !name.is_empty() && (mounts.root.is_project || !is_below(name, OUT));
+        let Some(name) = relative(&path).filter(|name| is_allowed && is_input(name)) else {
             return Ok(otherwise);
         };
 
@@ -209,16 +188,11 @@ impl Search<'_> {
             is_exact: true,
             ..self.selection.clone()
         };
-        let mut omitted = omissions::Omissions::new();
-        let inside = select(&local, &selection, &mut omitted)?;
-        for (path, reason) in omitted {
-            mounts.omitted.insert(
-                path.strip_prefix(self.current).unwrap_or(&path).to_owned(),
-                reason,
-            );
-        }
+        let manifest = Manifest::read(&local, Scope::Named, &mounts.decisions, &selection)?;
+        mounts.withhold(&name, &target, &manifest);
 
-        let inside = inside
+        let inside = manifest
+            .sent
             .into_iter()
             .map(|(path, entry)| (format!("{name}/{path}"), entry));
         files.extend(inside.filter(|(path, _)| !mounted.contains_key(path)));
@@ -251,6 +225,11 @@ fn words(args: &[String], columns: &[String]) -> Vec<(Template, bool)> {
 }
 
 impl PartFiles {
+    /// Returns the files that some part gets.
+    pub(in crate::cmd::task) const fn files(&self) -> &LocalTree {
+        &self.files
+    }
+
     /// Stores the files in the node, and gives each part a mount with its own.
     pub(in crate::cmd::task) fn store(
         &self,
@@ -305,9 +284,10 @@ mod tests {
 
     use super::*;
     use crate::cmd::task::input::template::Values;
+    use crate::cmd::task::input::tree::Root;
 
-    /// Returns the names of each part's files, and the notices.
-    fn find(arg: &str, values: &[&str]) -> Result<(Vec<String>, String)> {
+    /// Returns the names of each part's files, and whether the job gets placeholders.
+    fn find(arg: &str, values: &[&str]) -> Result<(Vec<String>, bool)> {
         let home = tempfile::tempdir()?;
         let current = home.path().canonicalize()?.join("project");
         for name in ["r/a.fq", "r/b c.fq", "d/a/x", ".env", "../outside"] {
@@ -324,19 +304,17 @@ mod tests {
         };
         let parts: Vec<_> = values.iter().map(draft).collect();
         let search = Search {
-            current: &current,
             selection: &Selection::default(),
             has_dependencies: false,
         };
-        let found = search.find(
-            &mut Mounts::default(),
-            &[arg.to_owned()],
-            &["s".to_owned()],
-            &parts,
-        )?;
+        let mut mounts = Mounts {
+            root: Root::at(current, false, None)?,
+            ..Mounts::default()
+        };
+        let found = search.find(&mut mounts, &[arg.to_owned()], &["s".to_owned()], &parts)?;
         Ok((
             found.names.into_iter().map(String::from_iter).collect(),
-            found.notices.into_iter().collect(),
+            mounts.uses_local_files(),
         ))
     }
 
@@ -348,9 +326,8 @@ mod tests {
             "wc <'r/{s}.fq' >out/{s}",
             "r/{s}.fq,x",
         ] {
-            let (names, notices) = find(arg, &["a", "b c"]).unwrap();
+            let (names, _) = find(arg, &["a", "b c"]).unwrap();
             assert_eq!(names, ["r/a.fq", "r/b c.fq"], "{arg}");
-            assert!(!notices.contains("--mount"), "{notices}");
         }
         assert_eq!(find("d/{s}", &["a", ""]).unwrap().0, ["d/a", ""]);
     }
@@ -360,16 +337,14 @@ mod tests {
         for (arg, value) in [
             ("{s}", ".env"),
             ("{s}", "link"),
-            ("r/{s}", "../../outside"),
             ("{s}", "d"),
             ("r/{s}*", "a"),
         ] {
-            let (names, notices) = find(arg, &[value]).unwrap();
-            assert!(
-                names == [""] && notices.contains("--mount"),
-                "{value}: {notices}"
-            );
+            let (names, has_placeholders) = find(arg, &[value]).unwrap();
+            assert!(names == [""] && has_placeholders, "{value}");
         }
+        let error = find("r/{s}", &["../../outside"]).unwrap_err();
+        assert!(error.to_string().contains("--mount"), "{error}");
     }
 
     #[test]

@@ -80,6 +80,9 @@ pub(super) fn restore(
                     Ok(inner) => symlink(new_dir.join(inner), &target)?,
                     Err(_) => symlink(&text, &target)?,
                 },
+                TreeEntry::Placeholder { .. } | TreeEntry::Unlisted => {
+                    return Err(Failure::invalid("invalid checkpoint: it has a placeholder"));
+                }
                 TreeEntry::File(content) | TreeEntry::Executable(content) => {
                     let mode = if matches!(entry, TreeEntry::Executable(_)) {
                         0o755

@@ -9,7 +9,9 @@ use std::os::unix::fs::{OpenOptionsExt as _, fchown};
 use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TimedEntry, Tree, TreeEntry, new_parents};
+use mesh30k_types::blob::{
+    BlobRef, PLACEHOLDERS_MAX, TREE_BYTES_MAX, TimedEntry, Tree, TreeEntry, new_parents,
+};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
 use mesh30k_types::native::{OUT_DIR, Outputs};
@@ -139,6 +141,14 @@ pub(super) fn merge(
     entries.retain(|path, _| {
         !path.is_empty() && (outputs == Outputs::Project || !Path::new(path).starts_with(OUT_DIR))
     });
+
+    let all = entries.values().map(|((entry, _), _)| entry);
+    let placeholders = all.filter(|entry| entry.is_placeholder()).count();
+    if placeholders > PLACEHOLDERS_MAX {
+        return Err(Failure::invalid(format!(
+            "the mounts have {placeholders} placeholders, but the limit is {PLACEHOLDERS_MAX}"
+        )));
+    }
 
     // This checks that every path stays below the working directory, and that none lies below a
     // file or a link.

@@ -7,4 +7,5 @@ pub(super) mod changes;
 pub(super) mod inputs;
 pub(super) mod job_files;
 pub(super) mod log;
+pub(super) mod placeholders;
 pub(super) mod workspace;

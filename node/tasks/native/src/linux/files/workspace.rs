@@ -18,7 +18,7 @@
 //! and removes whatever has replaced a directory, so it never follows a job's link.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -32,7 +32,7 @@ use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::Mount;
-use mesh30k_types::native::Outputs;
+use mesh30k_types::native::{LOCALE_DIR, Outputs};
 use rustix::fs::{AtFlags, FileType, Stat, Timespec, Timestamps, UTIME_NOW};
 use rustix::io::Errno;
 use rustix::time::ClockId;
@@ -40,6 +40,7 @@ use rustix::time::ClockId;
 use super::caches;
 use super::inputs::{self, Claim, STEP_BYTES, Sources};
 use super::job_files::{JobFiles, sandbox_path};
+use super::placeholders::{self, Placeholder};
 use crate::linux::channel::Channel;
 use crate::linux::limits::disk::{self, Usage, Walk};
 use crate::linux::{sys, user};
@@ -72,6 +73,8 @@ pub(crate) struct Workspace {
     file_system: u32,
     /// What should exist, by its path in `dir`.
     entries: BTreeMap<OsString, Entry>,
+    /// The directories among them whose entries the requester has not sent.
+    unlisted: BTreeSet<OsString>,
     /// The mounts that `entries` describes, and their listings.
     mounts: Vec<Mount>,
     listings: BTreeMap<Hash, Tree>,
@@ -110,6 +113,11 @@ enum Kind {
     },
     /// A symbolic link, with its target.
     Symlink(String),
+    /// Stands for a file that was not sent.
+    Placeholder {
+        size: u64,
+        is_executable: bool,
+    },
 }
 
 struct State {
@@ -128,6 +136,7 @@ pub(crate) enum Input {
         modified: Option<Timespec>,
     },
     Symlink(PathBuf),
+    Placeholder,
 }
 
 /// The directories to which a part can write, and what they held when it started.
@@ -163,6 +172,7 @@ impl Workspace {
             outputs: launch.outputs,
             root,
             entries: initial_entries(launch.outputs),
+            unlisted: BTreeSet::new(),
             mounts: Vec::new(),
             listings: BTreeMap::new(),
             claim: None,
@@ -269,9 +279,13 @@ impl Workspace {
         let merged = inputs::merge(mounts, self.outputs, &listings)?;
 
         let mut planned = initial_entries(self.outputs);
-        let mut add =
-            |path: &str, entry: Entry| planned.insert(format!("{WORK}/{path}").into(), entry);
+        let mut add = |path: &str, entry: Entry| {
+            let is_locale = Path::new(path).starts_with(LOCALE_DIR);
+            let top = if is_locale { SCRATCH } else { WORK };
+            planned.insert(format!("{top}/{path}").into(), entry)
+        };
         let mut previous = "";
+        self.unlisted.clear();
         for (path, ((entry, modified_ns), tree)) in &merged {
             for parent in new_parents(previous, path).filter(|parent| !merged.contains_key(*parent))
             {
@@ -290,7 +304,20 @@ impl Workspace {
                     is_executable: true,
                 },
                 TreeEntry::Link(target) => Kind::Symlink(target.clone()),
+                &TreeEntry::Placeholder {
+                    size,
+                    is_executable,
+                } => Kind::Placeholder {
+                    size,
+                    is_executable,
+                },
+                TreeEntry::Unlisted => {
+                    self.unlisted.insert(format!("{WORK}/{path}").into());
+                    Kind::Directory
+                }
             };
+            // A change to a placeholder shows in its modification time, which must be in the past.
+            let modified_ns = modified_ns.or(entry.is_placeholder().then_some(0));
             add(
                 path,
                 Entry {
@@ -420,6 +447,14 @@ impl Workspace {
                         inputs::create(&target, mode, self.owner).map_err(cannot_create)?;
                     sources.copy(launch, tree, content, &mut file, &mut left_bytes)?;
                 }
+                (
+                    &Kind::Placeholder {
+                        size,
+                        is_executable,
+                    },
+                    _,
+                ) => placeholders::create(launch, &target, size, is_executable, self.owner)
+                    .map_err(cannot_create)?,
                 (Kind::Symlink(text), _) => {
                     symlink(text, &target).map_err(cannot_create)?;
                     lchown(&target, self.owner, self.owner)?;
@@ -561,6 +596,9 @@ impl Workspace {
         for entry in self.entries.values() {
             let bytes = match (&entry.kind, &entry.state) {
                 (Kind::Copy { content, .. }, _) => content.size,
+                (Kind::Placeholder { size, .. }, Some(state)) => {
+                    (*size).min(state.stat.st_blocks.cast_unsigned() * 512)
+                }
                 (_, Some(state)) if !is_directory(&state.stat) => {
                     state.stat.st_size.cast_unsigned()
                 }
@@ -600,7 +638,39 @@ impl Workspace {
             .state
             .as_ref()
             .zip(stat(&self.root, path).ok().flatten());
-        !both.is_some_and(|(state, current)| is_unchanged(&state.stat, &current, self.sealed_ns))
+        let Some((state, current)) = both else {
+            return true;
+        };
+
+        // To find out more about a placeholder, the helper would have to read it.
+        if matches!(entry.kind, Kind::Placeholder { .. }) || self.unlisted.contains(path) {
+            let version =
+                |stat: &Stat| (stat.st_ino, stat.st_mode, stat.st_size, modified_time(stat));
+            return version(&state.stat) != version(&current);
+        }
+        !is_unchanged(&state.stat, &current, self.sealed_ns)
+    }
+
+    /// Returns the placeholders, by their paths in the working directory.
+    pub(super) fn placeholders(&self) -> impl Iterator<Item = (&str, Placeholder)> {
+        self.entries.iter().filter_map(|(path, entry)| {
+            let placeholder = match entry.kind {
+                Kind::Placeholder { size, .. } => Placeholder::File {
+                    size,
+                    is_touched: self.may_differ(path, entry),
+                },
+                Kind::Directory if self.unlisted.contains(path) => {
+                    let current = stat(&self.root, path).ok()??;
+                    let is_original = is_same_directory(&entry.state.as_ref()?.stat, &current);
+                    is_original.then_some(Placeholder::UnlistedDirectory)?
+                }
+                _ => return None,
+            };
+            Some((
+                Path::new(path).strip_prefix(WORK).ok()?.to_str()?,
+                placeholder,
+            ))
+        })
     }
 
     /// Returns whether this path of the [`JobFiles`] existed when the part started.
@@ -634,6 +704,7 @@ impl Workspace {
                     }
                 }
                 Kind::Symlink(target) => Input::Symlink(target.into()),
+                Kind::Placeholder { .. } => Input::Placeholder,
             };
             touched.insert(name, input);
         }

@@ -209,6 +209,8 @@ pub(crate) struct Walk {
     /// permission.
     pub(crate) has_gaps: bool,
     seen: BTreeSet<u64>,
+    /// The inodes of the directories that are not listed.
+    skipped: BTreeSet<u64>,
     /// The directories that remain, each with its parent.
     pending: Vec<(Option<Rc<OwnedFd>>, PathBuf)>,
 }
@@ -217,7 +219,13 @@ impl Walk {
     /// Adds up `dirs` and everything below them. The job must be unable to replace `dirs`
     /// themselves.
     pub(crate) fn of(dirs: &[PathBuf]) -> Self {
+        Self::skipping(dirs, BTreeSet::new())
+    }
+
+    /// Like [`Self::of`], but does not list the empty directories that have the `skipped` inodes.
+    pub(crate) fn skipping(dirs: &[PathBuf], skipped: BTreeSet<u64>) -> Self {
         let mut walk = Self {
+            skipped,
             pending: dirs.iter().map(|dir| (None, dir.clone())).collect(),
             ..Self::default()
         };
@@ -245,6 +253,9 @@ impl Walk {
         for entry in fs::read_dir(sys::path_of(&handle))? {
             let entry = entry?;
             match entry.metadata() {
+                Ok(metadata) if metadata.is_dir() && self.skipped.contains(&metadata.ino()) => {
+                    self.usage.entries += 1;
+                }
                 Ok(metadata) if metadata.is_dir() => self
                     .pending
                     .push((Some(Rc::clone(&handle)), entry.file_name().into())),

@@ -242,9 +242,10 @@ impl View<'_> {
     /// Returns the first of a command's possible paths that exists. Like a shell, it prefers an
     /// executable one.
     pub(in crate::linux) fn find(&self, candidates: Vec<PathBuf>) -> Option<PathBuf> {
+        let start_dir = crate::linux::spawn::start_dir(self.launch, &self.workspace.seen_as);
         let mut first_existing = None;
         for candidate in candidates {
-            let Some(file) = self.file_of(&self.workspace.seen_as.join(&candidate)) else {
+            let Some(file) = self.file_of(&start_dir.join(&candidate)) else {
                 continue;
             };
             if view::is_executable(&file) {

@@ -1,17 +1,28 @@
-//! Decides which files git tracks or would add.
+//! What git tracks, and what it ignores.
 //!
-//! The `ignore` crate evaluates the patterns, so a project needs neither git nor a repository. Only
-//! git can tell which ignored files are tracked all the same. Without it they stay at home, and are
-//! named like all ignored files.
+//! The `ignore` crate evaluates the patterns, so they also apply outside a repository. Only git can
+//! tell which files are tracked. If it fails, none is.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use mesh30k_platform::files::project::{git_paths, is_repository, tracked_files};
 
-/// The ignore rules of a project, and of the repositories inside it. All paths are canonical.
-pub(super) struct IgnoreRules {
+use super::{has_below, kinds};
+
+/// Returns the top of the repository that contains the canonical directory `dir`, or else `dir`. A
+/// repository of dotfiles, which has the whole home directory, is not the project of a directory in it.
+pub fn repository_top(dir: &Path) -> PathBuf {
+    let top = dir.ancestors().find(|dir| is_repository(dir));
+    top.filter(|top| !kinds::contains_home(top))
+        .unwrap_or(dir)
+        .to_owned()
+}
+
+/// The tracked files and the ignore rules of a project, and of the repositories inside it. All paths are canonical.
+pub(super) struct Git {
     /// The top of the repository, or else the project's directory.
     top: PathBuf,
     directories: BTreeMap<PathBuf, Patterns>,
@@ -28,43 +39,47 @@ struct Patterns {
     is_excluded: bool,
 }
 
-impl IgnoreRules {
+impl Git {
     pub(super) fn new(project: &Path) -> Self {
-        let from = |top: &Path| Self {
-            top: top.to_owned(),
+        let top = project.ancestors().find(|dir| is_repository(dir));
+        Self {
+            top: top.unwrap_or(project).to_owned(),
             directories: BTreeMap::new(),
             tracked: BTreeSet::new(),
-        };
-        let mut rules = from(
-            project
-                .ancestors()
-                .find(|dir| is_repository(dir))
-                .unwrap_or(project),
-        );
-        // A repository of dotfiles often ignores the whole home directory. The project is no part
-        // of it.
-        if rules.ignores(project, true) {
-            from(project)
-        } else {
-            rules
         }
     }
 
-    pub(super) fn top(&self) -> &Path {
-        &self.top
+    /// Returns whether git tracks `path`, or a file below it.
+    pub(super) fn tracks(&mut self, path: &Path) -> bool {
+        if let Some(parent) = path.parent().filter(|parent| parent.starts_with(&self.top))
+            && !self.directories.contains_key(parent)
+        {
+            self.load(parent);
+        }
+        has_below(&self.tracked, path)
     }
 
-    /// Returns whether `path` is excluded, and git tracks nothing at or below it.
+    /// Returns whether an untracked directory has a file that is neither ignored nor a cache.
+    pub(super) fn would_add_below(&mut self, top: &Path) -> bool {
+        let mut pending = vec![top.to_owned()];
+        while let Some(dir) = pending.pop() {
+            for child in fs::read_dir(dir).into_iter().flatten().flatten() {
+                let path = child.path();
+                let is_dir = child.file_type().is_ok_and(|kind| kind.is_dir());
+                if kinds::local_state(&path, is_dir).is_some() || self.ignores(&path, is_dir) {
+                    continue;
+                }
+                if !is_dir {
+                    return true;
+                }
+                pending.push(path);
+            }
+        }
+        false
+    }
+
+    /// Returns whether the ignore rules match `path`, or one of its parents.
     pub(super) fn ignores(&mut self, path: &Path, is_dir: bool) -> bool {
-        self.is_excluded(path, is_dir)
-            && !self
-                .tracked
-                .range(path.to_owned()..)
-                .next()
-                .is_some_and(|file| file.starts_with(path))
-    }
-
-    fn is_excluded(&mut self, path: &Path, is_dir: bool) -> bool {
         let Some(parent) = path.parent().filter(|parent| parent.starts_with(&self.top)) else {
             return false;
         };
@@ -113,7 +128,7 @@ impl IgnoreRules {
             })
             .collect();
 
-        let is_excluded = !is_top && self.is_excluded(dir, true);
+        let is_excluded = !is_top && self.ignores(dir, true);
         self.directories.insert(
             dir.to_owned(),
             Patterns {
@@ -149,7 +164,7 @@ mod tests {
         shell.args(["-c", HOSTILE_REPOSITORY]).current_dir(&dir);
         assert!(shell.status().unwrap().success());
 
-        IgnoreRules::new(dir.path()).ignores(&dir.path().join("in"), true);
+        Git::new(dir.path()).tracks(&dir.path().join("in"));
         assert!(!dir.path().join("ran").exists());
     }
 }

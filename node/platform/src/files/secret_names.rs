@@ -8,7 +8,7 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 /// Patterns for the end of a secret's path, in any case. The last match decides, and `!` marks an
 /// exception.
-pub const SECRET_NAMES: &str = "
+const SECRET_NAMES: &str = "
     .env.* .env-* .env_* *.env .envrc .renviron .netrc .npmrc .pypirc .pgpass .my.cnf .s3cfg .boto .htpasswd .*_history
     .ssh .gnupg .aws .azure .kube .docker/config.json .config/gcloud .config/gh .dvc/config.local huggingface/token
     huggingface/stored_tokens
