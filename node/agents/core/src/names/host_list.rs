@@ -14,7 +14,6 @@ use super::{OWNERS_MAX, OwnerListError};
 )]
 #[serde(try_from = "BTreeSet<NodeId>", into = "BTreeSet<NodeId>")]
 #[schemars(with = "BTreeSet<NodeId>")]
-// The last id fills the unused places, so that the list can be copied.
 pub struct HostList([NodeId; OWNERS_MAX]);
 
 impl TryFrom<BTreeSet<NodeId>> for HostList {
@@ -23,6 +22,8 @@ impl TryFrom<BTreeSet<NodeId>> for HostList {
     fn try_from(hosts: BTreeSet<NodeId>) -> Result<Self, OwnerListError> {
         let last = hosts.last().copied().filter(|_| hosts.len() <= OWNERS_MAX);
         let last = last.ok_or(OwnerListError)?;
+
+        // The last id fills the unused places, so that the list can be copied.
         let mut hosts = hosts.into_iter();
         Ok(Self(std::array::from_fn(|_| hosts.next().unwrap_or(last))))
     }
