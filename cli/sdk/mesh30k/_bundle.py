@@ -1,6 +1,9 @@
 # The code that hosts run: a zip application with the worker, cloudpickle and this SDK, and the caller's own modules.
 #
 # A module below the job's directory keeps its path. Any other one is in the zip file, below `MODULES_DIR`.
+#
+# A module that the caller has imported counts as named. The other modules of its package go only if the manifest of a
+# project would send them.
 
 from __future__ import annotations
 
@@ -14,6 +17,7 @@ from importlib.machinery import SourceFileLoader
 from pathlib import Path, PurePosixPath
 
 from ._client import PYTHON_VERSION
+from ._manifest import omissions, reason_to_stay
 from ._output import HostMismatch
 from ._state import is_below, is_own_file, nested_code
 from ._worker import MODULES_DIR
@@ -40,8 +44,14 @@ main()
 class Bundle:
     """Reads a source file when its module was imported or reloaded, so that an edit alone changes no computation."""
 
-    def __init__(self, packages: Iterable[Path] = ()) -> None:
-        """`packages` are the directories of packages that a call may import, although the caller has not."""
+    def __init__(self, packages: Iterable[Path] = (), named: Iterable[Path] = ()) -> None:
+        """`packages` are the directories of packages that a call may import, although the caller has not.
+
+        `named` has the files and directories that the user has asked to send.
+        """
+        self._named = [path.resolve() for path in named]
+        #: The files of the caller's own modules that it has imported.
+        self.imported_files: set[str] = set()
         self.own_modules = {"__main__"}
         self._version = 0
         self._seen = set(NEVER_SENT)
@@ -63,7 +73,7 @@ class Bundle:
         modules = sys.modules.copy()
         specs = self._specs.items()
         reloaded = {name for name, spec in specs if getattr(modules.get(name), "__spec__", spec) is not spec}
-        for name in (modules.keys() - self._seen) | reloaded:
+        for name in sorted((modules.keys() - self._seen) | reloaded):
             members = getattr(modules[name], "__dict__", {})
             file = members.get("__file__")
             if isinstance(file, str) and file.endswith(".py"):
@@ -73,6 +83,7 @@ class Bundle:
                 elif is_own_file(file):
                     self._add(name, Path(file), self._sources.setdefault(import_root(name, file), {}))
                     self.own_modules.add(package)
+                    self.imported_files.add(os.path.abspath(file))
                     self._specs[name] = members.get("__spec__")
             self._seen.add(name)
         return self._version
@@ -111,13 +122,25 @@ class Bundle:
         if path.name == "__init__.py":
             stem = module.replace(".", "/")
             files = {f"{stem}/{file.relative_to(path.parent).as_posix()}": file for file in path.parent.rglob("*.py")}
+        # Generated modules may name a file that does not exist.
+        files = {
+            name: file
+            for name, file in files.items()
+            if (name == own_name or name not in sources) and "/." not in name and file.is_file()
+        }
+
+        is_own = sources is not self._packages
+        unimported = {name for name in files if is_own and module_name(name) not in sys.modules}
+        omitted = self._omissions(path.parent.resolve()) if unimported else {}
         for name, file in files.items():
-            # Generated modules may name a file that does not exist.
-            if (name == own_name or name not in sources) and "/." not in name and file.is_file():
-                source = file.read_bytes()
-                if source != sources.get(name):
-                    sources[name] = source
-                    self._version += 1
+            source = stand_in(file) if name in unimported and reason_to_stay(file, omitted) else file.read_bytes()
+            if source != sources.get(name):
+                sources[name] = source
+                self._version += 1
+
+    def _omissions(self, package: Path) -> dict[Path, str]:
+        is_named = any(package.is_relative_to(path) for path in self._named)
+        return omissions(package, is_project=not is_named, named=[path for path in self._named if package in path.parents])
 
     def pack(self, root: str) -> tuple[bytes, dict[str, bytes]]:
         """Returns the zip file, and the modules below `root` by their paths in it."""
@@ -144,6 +167,16 @@ def import_root(module: str, file: str) -> str:
     """An import hook may give a module any name. No directory fits that, so it gets one that does not exist."""
     name = source_name(module, file)
     return os.path.abspath(file.removesuffix(name)) if f"/{file}".endswith(f"/{name}") else "/.mesh30k-renamed"
+
+
+def stand_in(file: Path) -> bytes:
+    """Returns the source for a module that stays here. No `except` may turn its absence into another result."""
+    message = os.fsencode(f"mesh30k: {file} was not sent; add it to git, or import it in your program\n")
+    return f"import os\nos.write(2, {message!r})\nos._exit(66)\n".encode()
+
+
+def module_name(source_name: str) -> str:
+    return source_name.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
 
 
 def source_name(module: str, file: str) -> str:

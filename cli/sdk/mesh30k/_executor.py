@@ -14,6 +14,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from pathlib import Path
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -31,7 +32,7 @@ from ._pickling import pickle_call
 from ._script import Script, current_script
 from ._sharing import CALL_BYTES_MAX, Record, SharingDispatcher
 from ._state import is_below
-from ._view import SEED_ADVICE, View, explain, inherited_variables
+from ._view import SEED_ADVICE, View, explain, inherited_variables, locale_variables
 from ._worker import OUTCOME_FILE, WORKER_DIR
 
 T = TypeVar("T")
@@ -161,7 +162,7 @@ class Executor(concurrent.futures.Executor):
             self._client, host_ids, DECLINED_HINT, dict(secrets or {}), max_workers, shared_calls_max=max_tasks_per_child
         )
         self._uploader = Uploader(self._client)
-        self._inputs = Inputs(self._uploader, mounts)
+        self._inputs = Inputs(self._uploader, mounts, strict)
         self._globals = Globals(self._uploader, partial(self._refuse, "a call"), has_gpus=bool(gpus or gpu_memory))
         self._data = [data_set(text) for text in data]
         replaced = [place for place, source in self._inputs.places if place != source]
@@ -170,7 +171,7 @@ class Executor(concurrent.futures.Executor):
         packages = prepare_environment(environment)
         # A job goes only to hosts that have its command, so the versioned name selects those with the right Python.
         python = f"python{PYTHON_VERSION}" if packages["environment"] is None else "python3"
-        inherited = {"PYTHONHASHSEED": HASH_SEED, **inherited_variables()}
+        inherited = {"PYTHONHASHSEED": HASH_SEED, **inherited_variables(), **locale_variables(), **packages["env"]}
         self._program: Json = {
             "args": [python, f"{WORKER_DIR}/bundle.zip"],
             "env": {**{name: inherited[name] for name in inherited if name not in (secrets or {})}, **(env or {})},
@@ -181,7 +182,7 @@ class Executor(concurrent.futures.Executor):
             "needs_network": allow_network,
         }
 
-        self._bundle = Bundle(editable_packages(packages["editable"]))
+        self._bundle = Bundle(editable_packages(packages["editable"]), [Path(source) for _, source in self._inputs.places])
         self._bundle_lock = threading.Lock()
         # The version of the bundle, the current directory and the script, for which `_layout` is valid.
         self._layout_key: tuple[int, str, Script | None] | None = None

@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from ._client import Json
-from ._mounts import Uploader, file_version, walk
+from ._manifest import NamedPath
+from ._mounts import Placeholder, Uploader, file_version
 from ._state import is_below
 
 # Up to this many files are examined for every call. For more, a burst of calls spends a tenth of its time on that.
@@ -31,9 +32,15 @@ def widen(root: str, paths: Iterable[str]) -> str:
 
 
 class Inputs:
-    """A path near the current directory keeps its place (see `widen`). Any other path keeps only its last component."""
+    """A path near the current directory keeps its place (see `widen`). Any other path keeps only its last component.
 
-    def __init__(self, uploader: Uploader, mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str]) -> None:
+    With `is_strict`, a call fails if it reads a file that the manifest keeps here.
+    """
+
+    def __init__(
+        self, uploader: Uploader, mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str], is_strict: bool
+    ) -> None:
+        self._is_strict = is_strict
         self._uploader = uploader
         current = os.getcwd()
         names = mounts if isinstance(mounts, Mapping) else dict.fromkeys(mounts, "")
@@ -45,6 +52,7 @@ class Inputs:
             path = os.path.abspath(source)
             default = path if is_below(path, self.directory) else os.path.basename(path)
             self.places.append((os.path.abspath(name or default), path))
+        self._sources = [(place, NamedPath(Path(path))) for place, path in self.places]
         self._versions: dict[str, object] | None = None
         self._mount: Json = {}
         self._expires_at = 0.0
@@ -60,7 +68,7 @@ class Inputs:
         if started_at < self._expires_at:
             return self._mount
         entries = self._scan()
-        versions: dict[str, object] = {name: file_version(path.stat()) for name, path in entries.items()}
+        versions: dict[str, object] = {name: file_version(it.stat()) if isinstance(it, Path) else it for name, it in entries.items()}
         pause = (time.monotonic() - started_at) * PAUSE_PER_SCAN if len(entries) > ALWAYS_SCANNED_MAX else 0
         if versions != self._versions:
             self._mount = self._uploader.mount("/", entries)
@@ -70,13 +78,26 @@ class Inputs:
         self._versions = versions
         return self._mount
 
-    def _scan(self) -> dict[str, Path]:
-        entries: dict[str, Path] = {}
-        for place, path in self.places:
-            for name, file in walk(os.path.relpath(place, self.directory), Path(path), includes_hidden=False):
+    def _scan(self) -> dict[str, Path | Placeholder]:
+        entries: dict[str, Path | Placeholder] = {}
+        placeholders: dict[str, Placeholder] = {}
+        for place, source in self._sources:
+            for name, file in source.entries(os.path.relpath(place, self.directory)).items():
+                if isinstance(file, Placeholder):
+                    placeholders[os.path.normpath(name)] = file
+                    continue
                 earlier = entries.setdefault(os.path.normpath(name), file)
-                if earlier != file and not (earlier.is_dir() and file.is_dir()):
+                if earlier != file and not (is_directory(earlier) and file.is_dir()):
                     raise ValueError(f"{earlier} and {file} are both at {name}; use mounts={{source: destination}}")
-        if "." in entries and entries["."].is_dir():
+        if "." in entries and is_directory(entries["."]):
             del entries["."]
+
+        # Another mount may name such a file, or one in such a directory.
+        for name, placeholder in placeholders.items() if self._is_strict else ():
+            if not any(is_below(place, os.path.join(self.directory, name)) for place, _ in self.places):
+                entries.setdefault(name, placeholder)
         return entries
+
+
+def is_directory(entry: Path | Placeholder) -> bool:
+    return isinstance(entry, Path) and entry.is_dir()

@@ -14,7 +14,7 @@ INDEX_BYTES_MAX = 16 << 20
 CHUNK_BYTES = 1 << 20
 STDERR_TAIL_BYTES = 4096
 # The size in bytes of the fields of each variant of `Exit`. None stands for a string.
-EXIT_FIELD_BYTES = (1, None, 0, 0, 1, 8, 0, 4, None, 0)
+EXIT_FIELD_BYTES = (1, None, 0, 0, 1, 8, 0, 4, None, 0, None)
 STOPPED_VARIANT = 9
 # The variants of `Omission`.
 OMISSIONS = ("deleted", "outside out/", "temporary", "link", "special", "invalid name", "sparse", "too many", "too large")
@@ -113,7 +113,7 @@ class Output:
         """Whether the part's task was cancelled while it ran. Its files may then be incomplete."""
         return "stopped" in self._ending
 
-    def failure(self, memory_option: str, time_option: str) -> JobFailed | None:
+    def failure(self, memory_option: str, time_option: str, file_advice: str = "name it in mounts=") -> JobFailed | None:
         """Returns why the process failed, if it did. The options are those that raise the limits."""
         [(kind, value)] = self._ending.items()
         if kind == "code" and value == 0:
@@ -124,6 +124,8 @@ class Output:
         if kind == "out_of_memory":
             limit_mib = value["limit_bytes"] >> 20
             return OutOfMemory(f"{self.origin} exceeded its memory limit of {limit_mib} MiB; raise {memory_option}")
+        if kind == "not_sent":
+            return HostMismatch(for_terminal(f"{self.origin} has read {value}, which was not sent; {file_advice}"))
         if kind == "time_limit":
             return TimeLimit(f"{self.origin} reached its time limit; raise {time_option}")
         templates = {

@@ -5,8 +5,10 @@
 from __future__ import annotations
 
 import importlib.util
+import locale
 import os
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,12 +21,25 @@ GLOBAL_ADVICE = "pass it as an argument, or compute it in the call"
 SEED_ADVICE = "create the generator in the call, with a seed from its arguments"
 # These change results without being read by the user's code, and are never secret.
 INHERITED_VARIABLES = ("TZ", "PYTHONHASHSEED", "PYTHONOPTIMIZE")
+LOCALE_VARIABLES = ("LANG", "LC_ALL", "LC_COLLATE", "LC_CTYPE", "LC_NUMERIC", "LC_TIME")
 
 
 def inherited_variables() -> dict[str, str]:
     variables = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
     if zone := os.path.realpath("/etc/localtime").partition("/zoneinfo/")[2]:
         variables.setdefault("TZ", zone)
+    return variables
+
+
+def locale_variables() -> dict[str, str]:
+    """A locale that this machine lacks has no effect here, and is left out."""
+    variables = {}
+    current = locale.setlocale(locale.LC_COLLATE)
+    for name in filter(os.getenv, LOCALE_VARIABLES):
+        with suppress(locale.Error):
+            locale.setlocale(locale.LC_COLLATE, os.environ[name])
+            variables[name] = os.environ[name]
+    locale.setlocale(locale.LC_COLLATE, current)
     return variables
 
 

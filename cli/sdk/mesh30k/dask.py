@@ -89,7 +89,7 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
     """A Dask cluster of a fixed size, which ends with this program. If one host fails, the whole cluster ends.
 
     `cpus`, `memory` (bytes, or such as "8GiB") and `gpus` apply to each worker. The workers get this interpreter's
-    environment, and a copy of the current directory as with `mesh30k run --project`. `environment` replaces the former
+    environment, and the current directory as with `mesh30k run --project`. `environment` replaces the former
     with a file as for `mesh30k run --environment`, or with a list of requirements and this version of Dask.
     `options` are further arguments of `mesh30k run`. The current Dask configuration is sent as a secret.
 
@@ -182,7 +182,7 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
 
     async def _start(self) -> None:
         self.status = Status.starting
-        # The workers get the modules in it, so the command need not warn that it does not send this variable.
+        # The workers get the modules in it, so the command need not ask about this variable.
         variables = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
         variables[CONFIG_VARIABLE] = self._config
         with self._log.open("wb") as log:
@@ -312,7 +312,10 @@ def inputs(directory: str) -> tuple[list[str], list[str]]:
     bundle.add_imported_modules()
     Path(directory, MODULES_FILE).write_bytes(bundle.pack(root)[0])
 
-    options = [f"--mount={directory}/{MODULES_FILE}:{MODULES_FILE}", *(["--project"] if is_project else [])]
+    options = [f"--mount={directory}/{MODULES_FILE}:{MODULES_FILE}"]
+    if is_project:
+        options.append("--project")
+        options += (f"--send={file}" for file in sorted(bundle.imported_files) if is_below(file, root) and os.path.isfile(file))
     import_path = [
         os.path.relpath(path, root) if is_below(path, root) else f"{MODULES_FILE}/{MODULES_DIR}{path}"
         for path in bundle.import_path(root)

@@ -1,17 +1,17 @@
 """A Snakemake executor plugin that needs no shared file system: `snakemake --executor mesh30k --jobs 100`.
 
 Each job runs as a native job, with the workflow's sources and its declared inputs. Its declared outputs, logs and
-benchmarks come back. The host evaluates the Snakefile again, and the job fails if that gives another job.
-A rule with `container:` runs only its shell command, in that image.
+benchmarks come back in place, and any other file below `.snakemake/mesh30k`. The host evaluates the Snakefile again, and
+the job fails if that gives another job. A rule with `container:` runs only its shell command, in that image.
 """
 
 import importlib.metadata
 import json
 import math
 import os
-import re
+import secrets
 import sys
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
@@ -25,27 +25,29 @@ from snakemake_interface_executor_plugins.settings import CommonSettings, Deploy
 
 import mesh30k
 from mesh30k import HostMismatch, JobFailed, Refused
+from mesh30k._bundle import module_name, stand_in
 from mesh30k._client import Client, Json
 from mesh30k._dispatcher import Dispatcher
 from mesh30k._environment import Source, editable_packages, find_command, own_packages, prepare_environment
-from mesh30k._mounts import Uploader, stays_at_home, walk, working_dir
-from mesh30k._output import CHUNK_BYTES, Output, for_terminal, print_section
-from mesh30k._state import fingerprint, nested_code, summarize
-from mesh30k._view import View, explain, inherited_variables
+from mesh30k._manifest import NamedPath, omissions, reason_to_stay
+from mesh30k._mounts import Entry, Placeholder, Uploader, working_dir
+from mesh30k._output import Output, Section, for_terminal, print_section
+from mesh30k._state import fingerprint, is_own_module, nested_code, summarize
+from mesh30k._view import View, explain, inherited_variables, locale_variables
 
 from ._command import unpack
 from ._container import Images, as_workflow_output, check_supported, command_line
-from ._host import CODE_DIR
+from ._host import CODE_DIR, HOME_DIR
 from ._job import describe, key
-from ._listing import list_workflow
+from ._listing import UNDECLARED_MAX, list_workflow, placeholders
 
 # The limit covers all processes of a job, and one of them is Snakemake itself.
 SNAKEMAKE_MEMORY_BYTES = 256 << 20
 # A check reads only futures, so it can be far more frequent than on a cluster.
 CHECK_SECONDS = 0.1
 DECLINED_HINT = "Check the rule's threads and resources, and --mesh30k-environment."
-LOCALE_VARIABLES = "LANG|LC_(ALL|COLLATE|CTYPE|NUMERIC|TIME)"
-NOT_SENT = "was not sent; declare it as an input, or add it to git"
+UNDECLARED_DIR = ".snakemake/mesh30k"
+NOT_SENT_ADVICE = "declare it as an input, and as an output of the rule that writes it; or add it to git"
 FILE_ADVICE = "link to it from the working directory, and declare the link as an input"
 VARIABLE_ADVICE = "declare it in `envvars:`"
 
@@ -85,6 +87,10 @@ class Declared:
     logs: list[str]
     #: Whether the workflow goes on to read the outputs.
     is_used: bool
+    #: The names of the files that the job gets.
+    sent: set[str]
+    #: The directory for the files that the job has not declared.
+    undeclared: str = field(default_factory=lambda: f"{UNDECLARED_DIR}/{secrets.token_hex(4)}")
 
 
 class Executor(RemoteExecutor):
@@ -93,16 +99,19 @@ class Executor(RemoteExecutor):
     def __post_init__(self) -> None:
         settings = self.executor_settings or ExecutorSettings()
         self._keeps_names = settings.keep_names
+        # The sizes of the files that jobs have written without declaring them.
+        self._undeclared: dict[str, int] = {}
         try:
             find_command()
             self._client = Client()
             hosts = self._client.resolve_hosts(settings.hosts.split(",") if settings.hosts else [], "--mesh30k-hosts")
             self._uploader = Uploader(self._client)
             packages = prepare_environment(environment_source(settings.environment))
+            self._inherited = {name: value for name, value in inherited_variables().items() if name not in self.envvars()}
             self._program = {
                 "args": ["python3", f"{CODE_DIR}/host.py"],
                 "working_dir": working_dir(os.getcwd()),
-                "env": {name: value for name, value in inherited_variables().items() if name not in self.envvars()},
+                "env": {**self._inherited, **packages["env"]},
                 "mounts": [self._uploader.mount(f"/{CODE_DIR}", host_code(packages["editable"]))],
                 "environment": packages["environment"],
                 "needs_network": settings.allow_network,
@@ -163,28 +172,31 @@ class Executor(RemoteExecutor):
         benchmarks = [member.benchmark for member in members if member.benchmark]
         outputs = relative_paths([*benchmarks, *(file for member in members for file in member.output)])
         logs = relative_paths(file for member in members for file in member.log)
-        inputs: dict[str, Path] = {}
         root = Path.cwd()
         needed = self._inputs(job, members)
         files = (os.path.relpath(file) if Path(file).is_relative_to(root) else file for file in needed)
-        for name in relative_paths(file for file in files if not os.path.isabs(file)):
-            inputs.update(walk(name, Path(name), includes_hidden=True))
+        inputs = input_files(relative_paths(file for file in files if not os.path.isabs(file)))
+        declared = Declared(root, outputs, logs, self._is_used(members), {*inputs, *self._source_files})
+        listing = list_workflow({*outputs, *logs})
+        unsent = placeholders(listing, self._undeclared.copy(), declared.sent, outputs + logs)
         request = {
             "root": str(root),
             "command": self.format_job_exec(job),
             "outputs": outputs,
             "logs": logs,
-            "listing": list_workflow({*outputs, *logs}),
+            "undeclared": declared.undeclared,
+            "locale": locale_variables(),
+            "order": [name for name, *_ in listing],
+            "unlisted": [name for name, entry in unsent.items() if entry == Placeholder(None)],
             "jobs": {key(member): fingerprints(member) for member in members},
-            "locale": {name: value for name, value in os.environ.items() if re.fullmatch(LOCALE_VARIABLES, name)},
         }
         part = {
             "name": job.name,
             "stdin": self._client.upload(json.dumps(request).encode()),
-            "mounts": [self._sources, self._uploader.mount("/", staged(inputs))],
+            "mounts": [self._uploader.mount("/", staged(unsent)), self._sources, self._uploader.mount("/", staged(inputs))],
         }
         program = {**self._program, "resources": resource_request(job)}
-        store = partial(self._finish, Declared(root, outputs, logs, self._is_used(members)))
+        store = partial(self._finish, declared)
         return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
 
     def _submit_in_container(self, job: Any) -> Future[Any]:
@@ -194,14 +206,15 @@ class Executor(RemoteExecutor):
         outputs = relative_paths(job.output)
         logs = relative_paths(job.log)
         # Snakemake creates the directories of these files before a job starts.
-        entries = {os.path.dirname(path): root for path in outputs + logs if os.path.dirname(path)}
-        for name in relative_paths(job.input):
-            entries.update(walk(name, Path(name), includes_hidden=True))
+        entries: dict[str, Entry] = {os.path.dirname(path): root for path in outputs + logs if os.path.dirname(path)}
+        entries.update(input_files(relative_paths(job.input)))
+        declared = Declared(root, outputs, logs, self._is_used([job]), {*entries, *self._source_files})
+        unsent = placeholders(list_workflow({*outputs, *logs}), self._undeclared.copy(), declared.sent, outputs + logs)
         executable, *args = command_line(job)
         variables = {name: value for name, value in image["env"].items() if name not in self.envvars()}
         program = {
             "args": [executable],
-            "env": {**variables, **self._program["env"]},
+            "env": {**variables, **self._inherited},
             "working_dir": self._program["working_dir"],
             "mounts": [self._container_sources],
             "outputs": "project",
@@ -213,9 +226,9 @@ class Executor(RemoteExecutor):
             "name": job.name,
             "stdin": self._client.upload(b""),
             "args": args,
-            "mounts": [self._uploader.mount("/", entries)],
+            "mounts": [self._uploader.mount("/", {**unsent, **entries})],
         }
-        store = partial(self._finish_in_container, Declared(root, outputs, logs, self._is_used([job])))
+        store = partial(self._finish_in_container, declared)
         return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
 
     def _is_used(self, members: list[Any]) -> bool:
@@ -227,14 +240,34 @@ class Executor(RemoteExecutor):
 
     def _store_result(self, declared: Declared, output: Output) -> None:
         """Stores the logs. Then stores the outputs, or raises the job's failure."""
-        if failure := output.failure("the rule's mem_mb", "the rule's runtime"):
+        if failure := output.failure("the rule's mem_mb", "the rule's runtime", NOT_SENT_ADVICE):
             self._store_logs(declared, output)
             raise failure
+        self._store_undeclared(declared, output)
         if self._store(declared.root, declared.logs + declared.outputs, output) and declared.is_used:
             raise JobFailed(
                 f"later jobs would miss the renamed files of {output.origin}; "
                 "if you trust the hosts, add --mesh30k-keep-names"
             )
+
+    def _store_undeclared(self, declared: Declared, output: Output) -> None:
+        """Keeps these files out of the workflow's directory. A later job that reads one fails."""
+        prefix = f"files/{declared.undeclared}/"
+        files = {name.removeprefix(prefix): section for name, section in output.files.items() if name.startswith(prefix)}
+        changed = [name for name in files if name in declared.sent and not has_content(declared.root / name, files[name])]
+        files = {name: section for name, section in files.items() if name in changed or name not in declared.sent}
+        if not files:
+            return
+
+        unpack(declared.root, [declared.undeclared], output, self._keeps_names)
+        self.logger.info(f"mesh30k: the undeclared files of {output.origin} are in {declared.undeclared}")
+        for name in files:
+            if len(self._undeclared) < UNDECLARED_MAX and not name.startswith((f"{HOME_DIR}/", ".mesh30k-")):
+                self._undeclared[name] = files[name].size
+        if changed:
+            self._store_logs(declared, output)
+            lines = [f"later jobs would miss its change to {name}; write a copy, and declare that as an output" for name in changed]
+            raise HostMismatch(explain(output.origin, lines))
 
     def _store(self, root: Path, paths: list[str], output: Output) -> bool:
         """Returns whether a file was renamed."""
@@ -247,18 +280,20 @@ class Executor(RemoteExecutor):
         def is_declared(name: str) -> bool:
             return any(Path(name).is_relative_to(path) for path in declared.outputs + declared.logs)
 
+        def place(name: str) -> str | None:
+            if is_declared(name):
+                return name
+            # Tools keep their settings and scratch files there.
+            return None if name.startswith((f"{HOME_DIR}/.", "job-tmp/")) else f"{declared.undeclared}/{name}"
+
         print_section(output.stdout, sys.stdout)
         links = [name for name in output.links if is_declared(name)]
-        lost = [name for name in output.files if not is_declared(name)]
-        with as_workflow_output(output, is_declared) as renamed:
+        with as_workflow_output(output, place) as renamed:
             self._store_result(replace(declared, outputs=[]) if links else declared, renamed)
         if links:
             raise JobFailed(f"{output.origin} cannot return the links {links!r}; write copies")
         # Programs report their progress there, and no Snakemake on the host adds its own.
         print_section(output.stderr, sys.stderr)
-        if lost:
-            warnings = [f"its change to {name} is lost; declare it as an output" for name in lost]
-            self.logger.warning(f"mesh30k: {explain(output.origin, warnings)}")
 
     def _finish(self, declared: Declared, output: Output) -> None:
         print_section(output.stdout, sys.stdout)
@@ -269,19 +304,12 @@ class Executor(RemoteExecutor):
         trace = output.files.get("trace.jsonl")
         report = [*map(json.loads, trace.read().splitlines())] if trace else []
         view = View(lambda _: FILE_ADVICE, VARIABLE_ADVICE)
-        # An undeclared file is often only temporary.
-        warnings = view.differences(entry for entry in report if entry[0] == "written")
-        warnings += (f"{name} {NOT_SENT}" for kind, name, _ in report if kind == "placeholder")
-        differences = view.differences(entry for entry in report if entry[0] != "written")
-        for name in denied_files(declared.root, declared.logs, output):
-            differences.append(f"{name} {NOT_SENT}")
+        # The files in the job's home directory come back.
+        differences = view.differences(entry for entry in report if entry[0] != "written" or not entry[1].startswith("~/"))
         if differences:
             self._store_logs(declared, output)
             raise HostMismatch(explain(output.origin, differences))
         self._store_result(declared, output)
-        warnings += json.loads(output.files["warnings.json"].read())
-        if warnings:
-            self.logger.warning(f"mesh30k: {explain(output.origin, warnings)}")
 
     def _inputs(self, job: Any, members: list[Any]) -> list[Any]:
         """The host evaluates a rule's input functions again, so it also needs the checkpoints that they may read."""
@@ -292,18 +320,26 @@ class Executor(RemoteExecutor):
 
     @cached_property
     def _sources(self) -> Json:
-        return self._uploader.mount("/", staged(self._source_files()))
+        return self._uploader.mount("/", staged(self._source_files))
 
     @cached_property
     def _container_sources(self) -> Json:
-        return self._uploader.mount("/", self._source_files())
+        return self._uploader.mount("/", self._source_files)
 
+    @cached_property
     def _source_files(self) -> dict[str, Path]:
-        """Snakemake lists every file that is in git or beside a script. Secrets, such as `.env`, stay here."""
-        configs = {os.path.relpath(file) for file in self.workflow.configfiles}
-        needed = {self.snakefile, *configs}
-        visible = {name for name in self.dag.get_sources() if is_source(Path(name))}
-        return {name: Path(name) for name in relative_paths(needed | visible)}
+        """Snakemake lists every file that is in git or beside a script. Of those, the workflow names only some."""
+        scripts = (rule.basedir.join(script) for rule in self.workflow.rules if (script := rule.script or rule.notebook))
+        environments = (job.conda_env_spec.file for job in self.dag.jobs if job.conda_env_spec and job.conda_env_spec.is_file)
+        modules = (vars(module)["__file__"] for name, module in sys.modules.copy().items() if is_own_module(name))
+        paths = (os.path.relpath(local_path(file)) for file in (*self.workflow.included, *scripts, *environments, *modules))
+        named = {path for path in paths if os.path.isfile(path) and ".." not in Path(path).parts}
+        named.update([self.snakefile], map(os.path.relpath, self.workflow.configfiles))
+
+        omitted = omissions(Path.cwd(), is_project=True)
+        listed = (Path(name) for name in self.dag.get_sources())
+        tracked = {str(file) for file in listed if is_source(file) and not reason_to_stay(file, omitted)}
+        return {name: Path(name) for name in relative_paths(named | tracked)}
 
 
 def environment_source(file: str | None) -> Source:
@@ -315,41 +351,53 @@ def environment_source(file: str | None) -> Source:
     return [Path(file).read_text("utf-8"), f"snakemake=={importlib.metadata.version('snakemake')}"]
 
 
-def host_code(editable: list[str]) -> dict[str, Path]:
+def host_code(editable: list[str]) -> dict[str, Entry]:
     plugin = Path(__file__).parent
     sdk = Path(mesh30k.__file__).parent
-    files = {"host.py": plugin / "_host.py", "checked.py": plugin / "_checked.py"}
+    files: dict[str, Entry] = {"host.py": plugin / "_host.py", "checked.py": plugin / "_checked.py"}
     for module in (plugin / "_job.py", sdk / "_state.py", sdk / "_trace.py"):
         files[f"mesh30k_worker/{module.name}"] = module
     for package in editable_packages(editable):
-        files.update(walk(f"packages/{package.name}", package, includes_hidden=False))
+        omitted = omissions(package, is_project=True)
+        for file in filter(Path.is_file, package.rglob("*")):
+            name = str(file.relative_to(package.parent))
+            if not reason_to_stay(file, omitted) or (file.suffix == ".py" and module_name(name) in sys.modules):
+                files[f"packages/{name}"] = file
+            elif file.suffix == ".py":
+                files[f"packages/{name}"] = stand_in(file)
     return files
 
 
-def staged(files: dict[str, Path]) -> dict[str, Path]:
+def input_files(names: list[str]) -> dict[str, Entry]:
+    """A declared directory is sent whole, except for what the manifest keeps here. Declaring such a file sends it."""
+    found = [entry for name in names for entry in NamedPath(Path(name)).entries(name).items()]
+    return {name: entry for name, entry in found if isinstance(entry, Path)}
+
+
+def staged(files: Mapping[str, Entry]) -> dict[str, Entry]:
     """A job's `out/` starts empty, so the workflow's own one waits elsewhere (_host.py)."""
     return {f"{CODE_DIR}/{name}" if Path(name).parts[0] == "out" else name: file for name, file in files.items()}
 
 
+def local_path(file: Any) -> str:
+    return str(file.get_path_or_uri(secret_free=True) if hasattr(file, "get_path_or_uri") else file)
+
+
 def is_source(file: Path) -> bool:
-    steps = (file, file.resolve(), *file.parents[:-1])
-    return file.is_file() and ".snakemake" not in file.parts and not any(map(stays_at_home, steps))
+    return file.is_file() and ".snakemake" not in file.parts
+
+
+def has_content(file: Path, section: Section) -> bool:
+    if not file.is_file() or file.stat().st_size != section.size:
+        return False
+    with file.open("rb") as opened:
+        return all(opened.read(len(chunk)) == chunk for chunk in section.chunks())
 
 
 def fingerprints(job: Any) -> Json:
     has_inputs = not any(map(callable, job.rule.params)) or all(map(os.path.exists, job.input))
     values = describe(job, nested_code(job.rule.run_func.__code__), has_inputs)
     return {name: fingerprint(summarize(value)) for name, value in values.items()}
-
-
-def denied_files(root: Path, logs: list[str], output: Output) -> list[str]:
-    """Returns the placeholders that a job has complained about. A shell ignores the failure in `echo $(cat file)`."""
-    sections = [output.stderr, *filter(None, (output.files.get(f"files/{log}") for log in logs))]
-    text = b"\n".join(section.tail(CHUNK_BYTES).read() for section in sections).decode(errors="replace")
-    lines = [line for line in text.splitlines() if "Permission denied" in line]
-    words = (word.strip() for line in lines for word in re.split("[:'\"‘’]", line))
-    names = (word.removeprefix(f"{root}/") for word in words)
-    return [name for name in names if name and not os.path.isabs(name) and os.path.exists(root / name)]
 
 
 def relative_paths(files: Iterable[Any]) -> list[str]:

@@ -1,5 +1,6 @@
 # Snakemake on a host. It evaluates the Snakefile again, and runs a job only if that equals the requester's job.
 
+import errno
 import json
 import os
 import re
@@ -19,9 +20,17 @@ from snakemake_interface_common.exceptions import WorkflowError
 
 REQUEST = json.loads(Path(__file__).with_name("request.json").read_text())
 WORKFLOW = Path(REQUEST["directory"])
-POSITIONS = {str(WORKFLOW / entry[0]): index for index, entry in enumerate(REQUEST["listing"])}
+POSITIONS = {str(WORKFLOW / name): index for index, name in enumerate(REQUEST["order"])}
+UNLISTED = {str(WORKFLOW / name) for name in REQUEST["unlisted"]}
 TRACE = Trace(str(WORKFLOW), REQUEST["root"], {})
 scandir, listdir, run_single_job = os.scandir, os.listdir, local.Executor.run_single_job
+
+
+def check_listed(directory: Any) -> Any:
+    """`glob_wildcards` walks into `.git` too, and listing a placeholder would end the job."""
+    if not isinstance(directory, int) and os.path.abspath(directory or ".") in UNLISTED:
+        raise PermissionError(errno.EACCES, "the directory was not sent", directory)
+    return directory
 
 
 def position(directory: Any, name: Any) -> int:
@@ -34,7 +43,7 @@ class OrderedScan:
     """`os.scandir` in the order of the requester's file system, which `glob_wildcards` passes on to the samples."""
 
     def __init__(self, path: Any = ".") -> None:
-        self._entries = iter(sorted(scandir(path), key=lambda entry: position(path, entry.name)))
+        self._entries = iter(sorted(scandir(check_listed(path)), key=lambda entry: position(path, entry.name)))
 
     def __next__(self) -> Any:
         return next(self._entries)
@@ -75,7 +84,7 @@ def run_checked(executor: Any, job: Any) -> Any:
 
 if __name__ == "__main__":
     os.scandir = OrderedScan
-    os.listdir = lambda path=".": sorted(listdir(path), key=lambda name: position(path, name))
+    os.listdir = lambda path=".": sorted(listdir(check_listed(path)), key=lambda name: position(path, name))
     local.Executor.run_single_job = run_checked
     local.Executor.get_python_executable = lambda _: shlex.join([sys.executable, __file__])
     # After a checkpoint, Snakemake would pull the images of other jobs. A job with an image never runs this program.
@@ -87,8 +96,5 @@ if __name__ == "__main__":
     finally:
         with open(Path(__file__).with_name("trace.jsonl"), "a") as report:
             for kind, name, details in TRACE.take():
-                relative = os.path.relpath(name, REQUEST["root"])
                 if kind in ("variable", "moved") or not is_below(name, REQUEST["root"]):
                     print(json.dumps([kind, name, details]), file=report, flush=True)
-                elif os.path.isfile(WORKFLOW / relative):
-                    print(json.dumps(["placeholder", relative, None]), file=report, flush=True)

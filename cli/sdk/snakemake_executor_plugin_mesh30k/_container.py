@@ -66,23 +66,28 @@ def command_line(job: Any) -> list[str]:
 
 
 @contextmanager
-def as_workflow_output(output: Output, is_declared: Callable[[str], bool]) -> Iterator[Output]:
-    """Yields `output` with an archive that has the declared paths below `files/`, as `mesh30k task unpack` expects."""
-    files = sorted(filter(is_declared, output.files))
+def as_workflow_output(output: Output, place: Callable[[str], str | None]) -> Iterator[Output]:
+    """Yields `output` with an archive that has each path at its `place` below `files/`, as `mesh30k task unpack` expects."""
+
+    def placed(names: Iterable[str]) -> list[tuple[str, str]]:
+        return sorted((path, name) for name in names if (path := place(name)))
+
+    files = placed(output.files)
     index = b"".join([
         # Exit code 0, and empty streams.
         bytes(2 + 8 + 8),
-        encode_list(encode_path(name) + struct.pack("<Q", output.files[name].size) for name in files),
-        encode_list(map(encode_path, sorted(output.executables.intersection(files)))),
+        encode_list(encode_path(path) + struct.pack("<Q", output.files[name].size) for path, name in files),
+        encode_list(encode_path(path) for path, name in files if name in output.executables),
         encode_list([]),
-        encode_list(map(encode_path, sorted(filter(is_declared, output.directories)))),
+        encode_list(encode_path(path) for path, _ in placed(output.directories)),
         encode_list([]),
     ])
 
     renamed = copy.copy(output)
+    renamed.files = {f"files/{path}": output.files[name] for path, name in files}
     with tempfile.TemporaryFile() as renamed.archive:
         renamed.archive.write(struct.pack("<I", len(index)) + index)
-        for name in files:
+        for _, name in files:
             renamed.archive.writelines(output.files[name].chunks())
         yield renamed
 

@@ -4,8 +4,7 @@
 # the results there at the end. An output archive holds only regular files, so links are followed, and the directories
 # are listed in a file.
 #
-# Each file of the requester that was not sent gets an unreadable placeholder. So a glob finds the same names as on the
-# requester's machine, and a job that reads an undeclared input fails.
+# The files that the job has not declared return in a directory of their own, because the host chooses their names.
 
 import json
 import locale
@@ -14,22 +13,27 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 
 # This has the plugin's code and the workflow's `out` at the start, and the results at the end.
 CODE_DIR = ".mesh30k-job"
+# What an output archive calls the job's home directory.
+HOME_DIR = "job-home"
 
 
-def collect(source: Path, directories: list[str]) -> None:
+def collect(source: Path, target: Path, directories: list[str]) -> None:
+    """`target` is the path of `source` for the requester."""
     if source.exists() and not os.access(source, os.R_OK):
-        sys.exit(f"the output {source} is unreadable, or is a link to a file that is not an input")
+        sys.exit(f"the output {source} is unreadable")
     if source.is_dir():
-        directories.append(source.as_posix())
+        directories.append(target.as_posix())
         for child in source.iterdir():
-            collect(child, directories)
+            collect(child, target / child.name, directories)
         return
-    target = Path(CODE_DIR, "files", source)
+    target = Path(CODE_DIR, "files", target)
     if source.is_file() and not target.exists():
+        # This ends the job if the output is a link to a placeholder.
+        with source.open("rb") as file:
+            file.read(1)
         target.parent.mkdir(parents=True, exist_ok=True)
         try:
             os.link(source.resolve(), target)
@@ -37,22 +41,20 @@ def collect(source: Path, directories: list[str]) -> None:
             shutil.copy(source, target)
 
 
-def add_placeholders(listing: list[Any], declared: list[str]) -> None:
-    needed = {parent for name in declared for parent in Path(name).parents}
-    for name, kind, size, modified_ns in listing:
-        path = Path(name)
-        if kind != "file":
-            path.mkdir(0 if kind == "unlisted" and path not in needed else 0o777, exist_ok=True)
-            continue
-        if not path.exists():
-            with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0), "wb") as file:
-                file.truncate(size)
-            os.utime(path, ns=(modified_ns, modified_ns))
+def files_in_home() -> list[Path]:
+    """Tools keep their settings and caches in the hidden entries."""
+    found: list[Path] = []
+    for top in Path.home().glob("[!.]*"):
+        if top.is_dir() and not top.is_symlink():
+            found += (Path(parent, name) for parent, _, files in os.walk(top) for name in files)
+        elif top.is_file():
+            found.append(top)
+    return found
 
 
-def undeclared_files(declared: list[str]) -> set[tuple[str, int, int]]:
+def undeclared_files(ignored: list[str]) -> set[tuple[str, int, int]]:
     versions = set()
-    skipped = {f"./{name}" for name in (".snakemake", *declared)}
+    skipped = {f"./{name}" for name in (".snakemake", *ignored)}
     for parent, directories, files in os.walk("."):
         directories[:] = (name for name in directories if name != "__pycache__" and f"{parent}/{name}" not in skipped)
         for path in {f"{parent}/{name}" for name in files} - skipped:
@@ -69,31 +71,31 @@ def main() -> int:
     own = Path(shutil.move(CODE_DIR, os.environ["TMPDIR"]))
     (own / "request.json").write_text(json.dumps({**job, "directory": os.getcwd()}))
 
-    warnings = []
-    for variable, value in job["locale"].items():
-        try:
-            locale.setlocale(locale.LC_COLLATE, value)
-            os.environ[variable] = value
-        except locale.Error:
-            warnings.append(f"the locale {value} is not installed there, so text may sort differently")
+    os.environ.update(job["locale"])
+    try:
+        locale.setlocale(locale.LC_ALL, "")
+    except locale.Error:
+        sys.exit("this host lacks your locale, so text would sort differently; install it there, or set LC_ALL=C.UTF-8")
 
-    declared = job["logs"] + job["outputs"]
-    add_placeholders(job["listing"], declared)
-    before = undeclared_files(declared)
+    ignored = job["logs"] + job["outputs"] + job["unlisted"]
+    before = undeclared_files(ignored)
     search_path = [str(own / "packages"), os.environ.get("PYTHONPATH")]
     os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, search_path))
     os.environ["MESH30K_CHECKED"] = str(own / "checked.py")
     code = subprocess.call(job["command"], shell=True, stdin=subprocess.DEVNULL)
-    for name in sorted({name for name, *_ in before ^ undeclared_files(declared)}):
-        warnings.append(f"its change to {name} is lost; declare it as an output")
+    undeclared = {Path(name): Path(name) for name, *_ in undeclared_files(ignored) - before}
+    undeclared.update((Path(HOME_DIR, file.relative_to(Path.home())), file) for file in files_in_home())
 
     os.mkdir(CODE_DIR)
-    Path(CODE_DIR, "warnings.json").write_text(json.dumps(warnings))
     if (own / "trace.jsonl").exists():
         shutil.copy(own / "trace.jsonl", CODE_DIR)
     directories: list[str] = []
     for path in job["logs"] + (job["outputs"] if code == 0 else []):
-        collect(Path(path), directories)
+        collect(Path(path), Path(path), directories)
+    for name, file in undeclared.items() if code == 0 else ():
+        # A link has no content of its own.
+        if not file.is_symlink():
+            collect(file, job["undeclared"] / name, directories)
     Path(CODE_DIR, "directories.json").write_text(json.dumps(directories))
     if os.path.lexists("out"):
         os.rename("out", f"{CODE_DIR}-out")

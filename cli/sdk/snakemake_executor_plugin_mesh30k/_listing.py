@@ -1,20 +1,27 @@
-# The names in the workflow's directory, for which a host creates placeholders (_host.py).
+# The names in the workflow's directory, for which a job gets placeholders.
+#
+# Unlike those of `mesh30k run`, they fill the whole limit and keep their order, because `glob_wildcards` finds the samples there.
 
 import os
 from collections import deque
-from collections.abc import Container
+from collections.abc import Collection, Container, Mapping
 from contextlib import suppress
 from itertools import islice
+from pathlib import Path, PurePosixPath
 from typing import Any
 
-# Every job pays for each entry. A directory that does not fit is unreadable on the host.
-ENTRIES_MAX = 20_000
+from mesh30k._mounts import PLACEHOLDERS_MAX, Entry, Placeholder
+from mesh30k._output import check_path
+
+# Every job pays for each entry. A job cannot list a directory that does not fit.
+UNDECLARED_MAX = 1_000
+ENTRIES_MAX = PLACEHOLDERS_MAX - UNDECLARED_MAX
 SKIPPED_PREFIXES = (".snakemake", ".mesh30k-", "__pycache__")
 ENVIRONMENT_MARKERS = {"pyvenv.cfg", "conda-meta"}
 
 
 def list_workflow(excluded: Container[str]) -> list[list[Any]]:
-    """Returns the path, kind, size and modification time of each entry, breadth first in the file system's order."""
+    """Returns the path, kind and size of each entry, breadth first in the file system's order."""
     listing: list[list[Any]] = []
     queue = deque([[".", "unlisted"]])
     while queue:
@@ -33,9 +40,32 @@ def list_workflow(excluded: Container[str]) -> list[list[Any]]:
             if path in excluded or entry.name.startswith(SKIPPED_PREFIXES):
                 continue
             # Other jobs remove files meanwhile.
-            with suppress(OSError):
-                status = entry.stat()
-                listing.append([path, "unlisted" if entry.is_dir() else "file", status.st_size, status.st_mtime_ns])
+            with suppress(OSError, ValueError):
+                check_path(path).encode()
+                listing.append([path, "unlisted" if entry.is_dir() else "file", entry.stat().st_size])
                 if entry.is_dir() and not entry.name.startswith("."):
                     queue.append(listing[-1])
     return listing
+
+
+def placeholders(
+    listing: list[list[Any]], undeclared: Mapping[str, int], sent: Collection[str], outputs: Collection[str]
+) -> dict[str, Entry]:
+    """Returns what a job finds in place of the entries that it does not get.
+
+    `undeclared` has the sizes of the files that earlier jobs have written, but that are not in the directory.
+    """
+    needed = {str(parent) for name in (*sent, *outputs) for parent in PurePosixPath(name).parents}
+    entries: dict[str, Entry] = {}
+    for name, kind, size in listing:
+        if kind == "directory":
+            entries[name] = Path(".")
+        elif name not in sent and name not in needed:
+            entries[name] = Placeholder(size if kind == "file" else None)
+
+    for name, size in undeclared.items():
+        path = PurePosixPath(name)
+        is_taken = os.path.lexists(name) or name in needed or any(path.is_relative_to(output) for output in outputs)
+        if not is_taken and not any(os.path.isfile(parent) or str(parent) in undeclared for parent in path.parents):
+            entries[name] = Placeholder(size)
+    return entries

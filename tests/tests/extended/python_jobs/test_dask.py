@@ -37,6 +37,7 @@ def test_cluster_works_like_a_local_one(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     Path("rows.csv").write_text("a\n2\n3\n")
+    subprocess.run("git init -q && git add rows.csv", shell=True, check=True)
     Path("study.py").write_text("def double(value): return 2 * value")
     study = __import__("study")
 

@@ -92,9 +92,14 @@ class ExecutorTest(unittest.TestCase):
     def test_mounts_leak_nothing(self):
         for name in ("-a b\n", ".env"):
             (self.directory / name).write_text("content")
-        with self.assertLogs("mesh30k"):
-            files = run(lambda: {str(f): f.read_text() for f in Path("out").iterdir()}, mounts={self.directory: "out"})
-        self.assertEqual(files, {"out/-a b\n": "content"})
+        (self.directory / "alias").symlink_to(self.directory / ".env")
+        read = "import pathlib; print({str(f): f.read_text() for f in sorted(pathlib.Path('out').iterdir())})"
+        for options in ({"strict": False}, {}):
+            with mesh30k.Executor(hosts=HOSTS, mounts={self.directory: "out"}, **options) as pool:
+                files = pool.submit(subprocess.check_output, ["python3", "-c", read], text=True)
+            if options:
+                self.assertEqual(files.result().strip(), repr({"out/-a b\n": "content"}))
+        self.assertRaisesRegex(mesh30k.HostMismatch, "out/(.env|alias), which was not sent.*mounts=", files.result)
         (self.directory / "link").symlink_to(__file__)
         self.assertRaisesRegex(ValueError, "symbolic link", run, int, mounts=[self.directory])
 

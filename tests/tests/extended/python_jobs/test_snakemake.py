@@ -42,7 +42,7 @@ def test_checkpoint_with_directory_output(tmp_path):
     assert start(tmp_path, "summary").wait() == 0
     assert (tmp_path / "summary.txt").read_text() == "RAIN"
     assert (tmp_path / "tmp/split/empty").is_dir()
-    assert not (tmp_path / "undeclared").exists()
+    assert not (tmp_path / "undeclared").exists() and list(tmp_path.glob(".snakemake/mesh30k/*/undeclared*"))
 
 
 @pytest.fixture
@@ -53,6 +53,7 @@ def views(tmp_path, monkeypatch):
         "config.yaml": "scale: 2",
         "profiles/default/config.yaml": "keep-going: true",
         "scripts/scale.py": "print(snakemake.config, file=open(snakemake.output[0], 'w'))",
+        "scripts/token.txt": "hunter2",
         "Snakefile": Path(__file__).with_name("views.smk").read_text(),
         "../reference/genome.fa": "",
     }
@@ -67,7 +68,8 @@ def views(tmp_path, monkeypatch):
 def test_globs_and_configuration_give_the_local_result(views):
     names = ("merged", "counted", "scripted")
     remote = views(*ON_MESH)
-    assert remote.returncode == 0 and "merged.index is lost" in remote.stderr, remote.stderr
+    assert remote.returncode == 0 and "did not run as" not in remote.stderr, remote.stderr
+    assert list(Path().glob(".snakemake/mesh30k/*/merged.index*"))
     results = [Path(name).read_text() for name in names]
     assert views("--cores", "1", "--forceall").returncode == 0
     assert results == [Path(name).read_text() for name in names]
@@ -78,7 +80,10 @@ def test_job_that_differs_on_the_host_fails(views):
         "parameter": "params is ['1'] on the host",
         "global_value": "RATE is '1' on the host",
         "variable": "the variable RATE is not set",
-        "undeclared": "data/a.txt was not sent",
+        "undeclared": "data/a.txt, which was not sent",
+        "beside_script": "scripts/token.txt, which was not sent",
+        "side_effect": "index.txt, which was not sent",
+        "changed_input": "its change to data/b.txt",
         "outside": "genome.fa is missing",
     }
     remote = views(*messages, *ON_MESH)
@@ -99,7 +104,7 @@ def test_rules_run_in_their_containers(tmp_path):
     with registry.serving():
         good = subprocess.run(command, cwd=work, capture_output=True, text=True)
         bad = subprocess.run([*command, "--", "fails", "links", "times"], cwd=work, capture_output=True, text=True)
-    assert good.returncode == 0 and "its change to undeclared is lost" in good.stderr, good.stderr
+    assert good.returncode == 0 and list(work.glob(".snakemake/mesh30k/*/undeclared*")), good.stderr
     assert (work / "summary.txt").read_text() == "RAIN ONE RED TWO\n"
     assert (work / "parts/split/empty").is_dir()
     assert (work / "logs/fails.log").read_text() == "why\n" and not list(work.glob("*.bad"))

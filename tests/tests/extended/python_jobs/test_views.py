@@ -109,6 +109,23 @@ class ViewTest(unittest.TestCase):
             with self.assertLogs("mesh30k"):
                 self.assertIsNone(lenient.submit(key, 0).result())
 
+    def test_untracked_module_goes_only_if_it_is_imported_or_named(self):
+        os.mkdir("study")
+        for name in ("__init__", "tracked", "private"):
+            Path(f"study/{name}.py").write_text(f"NAME = {name!r}")
+        subprocess.run("git init -q && git add study/tracked.py", shell=True, check=True)
+        importlib.invalidate_caches()
+        importlib.import_module("study")
+        self.addCleanup(sys.modules.pop, "study")
+
+        def load(name):
+            return importlib.import_module(f"study.{name}").NAME
+
+        with mesh30k.Executor(hosts=HOSTS) as pool, mesh30k.Executor(hosts=HOSTS, mounts=["study"]) as mounting:
+            futures = [pool.submit(load, "tracked"), mounting.submit(load, "private"), pool.submit(load, "private")]
+        self.assertEqual([future.result() for future in futures[:2]], ["tracked", "private"])
+        self.assertRaisesRegex(mesh30k.JobFailed, "private.py was not sent; add it to git", futures[2].result)
+
     def test_call_has_the_callers_paths(self):
         model = self.model
         os.mkdir("notebooks")

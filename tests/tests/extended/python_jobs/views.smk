@@ -39,6 +39,24 @@ rule undeclared:
     output: "undeclared.bad"
     shell: "echo $(cat data/a.txt) > {output}"
 
+rule beside_script:
+    output: "beside.bad"
+    shell: "cat scripts/*.txt > {output} 2>/dev/null || true"
+
+rule indexed:
+    output: "indexed"
+    shell: "echo 1 > index.txt; touch {output}"
+
+rule side_effect:
+    input: "indexed"
+    output: "side.bad"
+    shell: "cat index.txt > {output} || true"
+
+rule changed_input:
+    input: "data/b.txt"
+    output: "changed.bad"
+    shell: "echo more >> {input}; touch {output}"
+
 rule outside:
     output: "outside.bad"
     shell: "echo ../reference/*.fa > {output}"
