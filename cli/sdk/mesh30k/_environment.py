@@ -57,7 +57,9 @@ def prepare_environment(source: Source) -> Json:
 
     with tempfile.TemporaryDirectory() as directory:
         files = [] if source is None else [environment_file(source, directory)]
-        return run_task_command("environment", "--python", sys.executable, "--", *files, stdin=subprocess.DEVNULL)
+        answer = run_task_command("environment", "--python", sys.executable, "--", *files, stdin=subprocess.DEVNULL)
+    # An older command has no `env`.
+    return {"env": {}, **answer}
 
 
 def environment_file(source: str | os.PathLike[str] | Sequence[str], directory: str) -> str:

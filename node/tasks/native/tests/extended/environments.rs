@@ -347,12 +347,14 @@ async fn numpy_from_a_requirements_file() {
 #[tokio::test]
 #[ignore = "needs uv, micromamba and package servers: make soak"]
 async fn numpy_from_conda_with_a_pip_section() {
-    let text = "dependencies:\n- python=3.12\n- numpy\n- pip:\n  - tifffile\n";
+    // msgpack-numpy needs msgpack, for which conda has another name.
+    let text = "dependencies:\n- python=3.12\n- numpy\n- msgpack-python=1.1.0\n- pip:\n  - tifffile\n  \
+                - msgpack-numpy\n";
     assert_runs(
         Conda,
         text,
         None,
-        "./python -c 'import numpy, tifffile' && ./tifffile --version",
+        "./python -c 'import numpy, tifffile' && ./tifffile --version && [ -d ../lib/python3.12/*/msgpack-*-info ]",
     )
     .await;
 }
