@@ -206,6 +206,12 @@ fn host_of_a_derived_model_pays_its_royalty() {
     let tuned = newcomer.client.listing(&id, None).unwrap().record;
     assert!(tuned.impact.earned > Uftns::ZERO, "{tuned:?}");
     prints(&newcomer.shell, "wallet history", "royalty");
+
+    // A task pays it too.
+    newcomer.shell.run_ok("run tuned --text hello");
+    prints(&newcomer.shell, "market show tuned", "21 runs");
+    let after_task = newcomer.client.listing(&id, None).unwrap().record;
+    assert!(after_task.impact.earned > tuned.impact.earned);
 }
 
 #[test]
