@@ -49,6 +49,7 @@ POLL_SECONDS = 0.25
 CLOSE_SECONDS = 30
 LOG_TAIL_CHARS = 4_000
 UNTRUSTED_HOSTS = "Dask unpickles its results, so the cluster's hosts can run code as you; if you trust them, pass trust_hosts=True"
+OPTIONS_ADVICE = 'To add an option to that command, pass it to the cluster, as in options=["--env", "NAME"].'
 CONFIG_VARIABLE = "DASK_INTERNAL_INHERIT_CONFIG"
 # The settings and sections of Dask's schema that describe one machine's files, addresses or connections.
 LOCAL_SETTINGS = """
@@ -196,7 +197,7 @@ class Cluster(distributed.deploy.Cluster):  # type: ignore[misc]
             while not (await asyncio.wait([gathering], timeout=POLL_SECONDS))[0]:
                 if self._process.poll() is not None:
                     log_tail = self._log.read_text(errors="replace")[-LOG_TAIL_CHARS:]
-                    raise JobFailed(f"the Dask cluster ended before its workers were ready:\n{log_tail}")
+                    raise JobFailed(f"the Dask cluster ended before its workers were ready:\n{log_tail}\n{OPTIONS_ADVICE}")
         finally:
             gathering.cancel()
         gathering.result()
