@@ -23,6 +23,7 @@ use mesh30k_api::status::{AddressRow, DiskRow, Paths, ProtocolRow, Reachability,
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_membership::probe::network_name;
 use mesh30k_membership::reachability::{address_rows, local_addresses};
 use mesh30k_platform::process::{Memory, memory_kib};
 use mesh30k_runtime::clock;
@@ -90,10 +91,17 @@ pub(super) async fn metrics(
     if let Ok(member) = state.member() {
         member.tasks.update_pool_metrics().await;
     }
-    let text = state
+    let mut text = state
         .metrics()
         .encode(Some(state.control().registry()))
         .map_err(|error| ApiError::internal(&error))?;
+
+    // libp2p labels its gossip metrics with the whole topic, which has the mesh's name.
+    let reader = state.ledger().reader();
+    if reader.genesis().kind().is_membership_closed() {
+        let prefix = format!("/mesh30k/{}/", network_name(&reader.context()));
+        text = text.replace(&prefix, "/mesh30k/");
+    }
     Ok(([(header::CONTENT_TYPE, CONTENT_TYPE)], text)
         .into_response()
         .into())
