@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
 use mesh30k_api::routes;
 use mesh30k_api::tasks::{
@@ -91,17 +91,12 @@ impl Files {
                  checkpoint.",
             );
         }
-        if files.list.omitted > 0 {
-            note(format_args!(
-                "warning: {} more files are left out; name a directory",
-                files.list.omitted
-            ));
-        }
         ensure!(
             path.is_empty() || !files.list.files.is_empty(),
             "the job has not created or changed {path} so far"
         );
 
+        let omitted = files.list.omitted;
         let is_file = files.list.files.iter().any(|file| file.path == path);
         let selection = Selection {
             client,
@@ -110,12 +105,18 @@ impl Files {
             files,
             version: OnceCell::new(),
         };
-        match &self.output {
+        let mut out = match &self.output {
             Some(dir) if self.keep_names => selection.save(&task, part, dir, Names::All),
             Some(dir) => selection.save(&task, part, dir, Names::Data),
             None if is_file => selection.print(path),
             None => Ok(selection.list()),
+        }?;
+        if omitted > 0 {
+            out.fail(anyhow!(
+                "{omitted} more files are left out; name one directory at a time"
+            ));
         }
+        Ok(out)
     }
 }
 
