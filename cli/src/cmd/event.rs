@@ -29,6 +29,7 @@ use self::id::EventPrefix;
 use crate::exit::UsageError;
 use crate::files::read_json;
 use crate::render::Output;
+use crate::sending::SendArgs;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{HOUR_MS, MINUTE_MS, SECOND_MS, Span};
 
@@ -72,6 +73,8 @@ pub(crate) enum Event {
         /// directory `$MESH30K_CONTEXT`. To roll back, give the hash of an earlier context.
         #[arg(long, value_name = "PATH", requires = "to")]
         file: Option<PathBuf>,
+        #[command(flatten)]
+        sending: SendArgs,
         #[command(flatten)]
         action: ActionOptions,
         #[command(flatten)]
@@ -214,13 +217,14 @@ impl Event {
             Self::Broadcast {
                 text,
                 file,
+                sending,
                 action,
                 options,
             } => {
                 let order = action.apply(options.order(EventKind::Broadcast, payload(text)?));
                 let wallet = options.wallet(session)?;
                 let context = file
-                    .map(|path| context::store(session, &path, &order.to))
+                    .map(|path| context::store(session, &path, &sending, &order.to))
                     .transpose()?;
                 let order = EventRequest { context, ..order };
                 start::run(session, &wallet, &order, action.until(&order))

@@ -10,13 +10,13 @@ use mesh30k_api::blobs::BlobPin;
 use mesh30k_api::events::Recipient;
 use mesh30k_arrival_core::event::ContextRef;
 use mesh30k_client::ApiClient;
-use mesh30k_client::blobs::{Directory, LocalEntry, LocalTree, Selection};
+use mesh30k_client::blobs::{LocalEntry, LocalTree};
 use mesh30k_ledger::types::Hash;
-use mesh30k_platform::files::confined::is_hidden;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 
 use crate::output::note;
+use crate::sending::SendArgs;
 use crate::session::Session;
 use crate::units::size;
 
@@ -31,7 +31,12 @@ const LABEL_CHARS_MAX: usize = 200;
 
 /// Uploads and pins the file or directory at `path`. A path that does not exist may be the hash of
 /// an earlier context.
-pub(super) fn store(session: &Session, path: &Path, to: &[Recipient]) -> Result<ContextRef> {
+pub(super) fn store(
+    session: &Session,
+    path: &Path,
+    sending: &SendArgs,
+    to: &[Recipient],
+) -> Result<ContextRef> {
     let owner = session.client()?.as_owner()?;
     let status = owner.status()?;
     let source = status
@@ -42,7 +47,7 @@ pub(super) fn store(session: &Session, path: &Path, to: &[Recipient]) -> Result<
         .to_str()
         .filter(|text| text.len() >= 4 && text.bytes().all(|digit| digit.is_ascii_hexdigit()));
     let files = match (path.metadata(), hash) {
-        (Ok(_), _) => upload(&owner, path)?,
+        (Ok(_), _) => upload(&owner, path, sending)?,
         (Err(error), Some(hash)) if error.kind() == ErrorKind::NotFound => {
             load_context(&owner, hash)?
         }
@@ -84,8 +89,8 @@ pub(super) fn pin_as_current(
     )
 }
 
-fn upload(owner: &ApiClient, path: &Path) -> Result<Tree> {
-    let local = list(path)?;
+fn upload(owner: &ApiClient, path: &Path, sending: &SendArgs) -> Result<Tree> {
+    let local = list(path, sending)?;
 
     // The limits depend only on sizes, so check them before anything is hashed or uploaded.
     let sized = local.iter().map(|(name, entry)| {
@@ -109,25 +114,9 @@ fn upload(owner: &ApiClient, path: &Path) -> Result<Tree> {
 }
 
 /// Lists a directory. A single file becomes a directory that contains it.
-fn list(path: &Path) -> Result<LocalTree> {
+fn list(path: &Path, sending: &SendArgs) -> Result<LocalTree> {
     if path.is_dir() {
-        let mut hidden = Vec::new();
-        let Directory { entries, .. } =
-            Directory::read_filtered(path, &Selection::default(), &mut |entry| {
-                let is_visible = entry
-                    .location
-                    .strip_prefix(entry.root)
-                    .is_ok_and(|inner| !inner.iter().any(is_hidden));
-                if !is_visible {
-                    hidden.push(entry.path.to_owned());
-                }
-                is_visible
-            })?;
-
-        if let Some(first) = hidden.first() {
-            note(format_args!("skipping hidden files, such as {first:?}"));
-        }
-        return Ok(entries);
+        return sending.list_blob(path);
     }
 
     let name = match path.file_name().and_then(|name| name.to_str()) {
