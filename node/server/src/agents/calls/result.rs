@@ -247,6 +247,7 @@ mod tests {
             [index.to_bytes().as_slice(), b"outerror\xffok"]
                 .concat()
                 .as_slice(),
+            Outputs::OutDir,
         )
         .unwrap();
         let files = [
