@@ -238,7 +238,7 @@ fn load_spenders(folder: &Path, store: &Store) -> Result<Spenders, TokenError> {
 }
 
 /// Marks the tokens that `is_outdated` selects as used up, and moves all to the store's epoch.
-/// Returns the names of those that had something left.
+/// Returns the names of the selected ones whose limit is above zero.
 fn use_up(
     folder: &Path,
     store: &Store,
@@ -250,7 +250,7 @@ fn use_up(
     for (id, spender) in spenders.iter_mut() {
         if is_outdated(spender) {
             let row = spender.row();
-            if row.spent_uftns < row.limit_uftns {
+            if !row.limit_uftns.is_zero() {
                 names.push(row.name);
             }
             // The advances go too, because their refunds may already have been spent.
@@ -273,7 +273,7 @@ fn use_up(
 }
 
 /// Marks all spending tokens of a restored node as used up, while it is stopped. Returns the names
-/// of those that had something left.
+/// of those whose limit is above zero.
 pub fn use_up_stored(folder: &Path, store: &Store) -> Result<Vec<AgentName>, TokenError> {
     use_up(folder, store, &mut load_spenders(folder, store)?, |_| true)
 }

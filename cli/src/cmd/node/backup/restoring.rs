@@ -113,7 +113,7 @@ pub(crate) fn restore(
 }
 
 /// Marks the kept tokens as used up, because they may have spent more after the backup. Returns the
-/// names of those that had something left.
+/// names of those whose limit is above zero.
 fn use_up_tokens(dir: &Path) -> Result<Vec<AgentName>> {
     let folder = dir.join(datadir::ATTACHED_DIR);
     // The review has reported an unreadable file, whose tokens cannot spend either.
