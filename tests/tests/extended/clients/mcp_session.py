@@ -108,12 +108,13 @@ async def commands_need_a_token_with_jobs(mesh):
     await mesh.refused("is not installed", "run", program="no-such-command", args="a")
 
     # The job gets the named file and variable, and nothing else of the user's.
-    script = 'cp in/flights.csv out/copy; echo "$GIVEN,$no_proxy"; cat "$1" || exit 3'
+    script = 'cp in/flights.csv out/copy.py; echo 1 >stray; echo 2 >~/notes; echo "$GIVEN,$no_proxy"; cat "$1" || exit 3'
     arguments = {"args": ["-c", script, "sh", str(Path("secret").resolve())], "env": "GIVEN=yes", "paths": "flights.csv"}
     job = await mesh.done("run", program="sh", **arguments, out="job")
     assert (job["exit_code"], job["stdout"]) == (3, "yes,\n") and "secret" in job["stderr"], job
-    assert "copy.untrusted" in job["note"] and not Path("job/copy").exists(), job
-    assert Path("job/copy.untrusted").read_text() == Path("flights.csv").read_text()
+    assert "copy.py.untrusted" in job["note"] and not Path("job/copy.py").exists(), job
+    assert Path("job/copy.py.untrusted").read_text() == Path("flights.csv").read_text()
+    assert [Path("job", name).read_text() for name in ("job/stray", "job-home/notes")] == ["1\n", "2\n"]
 
 
 async def name_of_an_agent_calls_it(mesh):

@@ -1,6 +1,6 @@
 """Trains a small network, and prints a hash of its weights. The arguments are the number of steps, and a UDP port to report each to.
 
-Like most training scripts, it saves several files in place, every few steps and on SIGTERM.
+Like most training scripts, it saves several files in place, every few steps and on SIGTERM. A marker confirms each save.
 """
 
 import hashlib
@@ -9,6 +9,7 @@ import signal
 import socket
 import sys
 import time
+from pathlib import Path
 
 import torch
 
@@ -44,8 +45,10 @@ while step < steps:
         time.sleep(0.1)
     must_stop = bool(stop_requests)
     if must_stop or (port and step % SAVE_EVERY == 0):
+        Path("ckpt/COMPLETE").unlink(missing_ok=True)
         torch.save(model.state_dict(), "ckpt/model.pt")
         torch.save({"optimiser": optimiser.state_dict(), "random": torch.get_rng_state(), "step": step}, "ckpt/state.pt")
+        Path("ckpt/COMPLETE").touch()
     if must_stop:
         sys.exit(0)
 

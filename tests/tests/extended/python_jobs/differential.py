@@ -23,6 +23,7 @@ PROJECTS = tomllib.loads(Path(__file__).with_name("projects.toml").read_text())
 EQUAL_MIN = 12
 RESULTS = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share", "mesh30k-results")
 TASK_DIRECTORY = r"^mesh30k-results/\w+/"
+JOB_HOME = TASK_DIRECTORY + r"(\.failed/part-0/)?job-home/"
 # These differ between two local runs, too.
 TOOL_STATE = {".git", ".venv", "__pycache__", ".pytest_cache", ".snakemake"}
 COMMIT = "git init -q; git add -A; git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; git tag v1"
@@ -51,7 +52,9 @@ def observe(directory, command, variables):
     options = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True, "timeout": 900}
     ended = subprocess.run(command, cwd=directory, env={**os.environ, **variables}, **options)
     after = with_results(directory)
-    effects = {name: after.get(name, "deleted") for name, _ in before.items() ^ after.items()}
+    effects = {re.sub(JOB_HOME, "~/", name): after.get(name, "deleted") for name, _ in before.items() ^ after.items()}
+    # Tools keep their settings in the home directory, and a local run's /tmp is not compared.
+    effects = {name: effects[name] for name in effects if not name.startswith("~/.") and "/job-tmp/" not in name}
     stdout = re.sub(r" in \d+\.\d+s.*", "", ended.stdout)
     return {**effects, "stdout": stdout, "exit code": ended.returncode}, ended.stderr
 

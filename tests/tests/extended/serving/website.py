@@ -12,7 +12,9 @@ EXAMPLE = REPOSITORY / "cli/examples/website"
 
 
 def files(folder):
-    return {str(path.relative_to(folder)): path.read_text() for path in folder.rglob("*") if path.is_file()}
+    """Leaves out the job's stdout, and what the assistant has put into its home."""
+    paths = (path.relative_to(folder) for path in folder.rglob("*") if path.is_file())
+    return {str(path): (folder / path).read_text() for path in paths if not str(path).startswith("job-")}
 
 
 def assistant_builds_a_website_for_review():
