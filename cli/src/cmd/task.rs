@@ -44,6 +44,7 @@ use mesh30k_api::tasks::{MAX_COST_DEFAULT, RetryRequest, TaskState, TaskStatus};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_terminal::or_dash;
+use mesh30k_types::checkpoint::CheckpointChoice;
 
 use self::delivery::output_dir::Consent;
 use self::delivery::{Delivery, collector};
@@ -196,6 +197,9 @@ pub(crate) struct Retry {
     /// Also run the parts again whose exit code is not zero.
     #[arg(long)]
     failed: bool,
+    /// Continue from this checkpoint; needed if the last one is unconfirmed.
+    #[arg(long, value_name = "WHICH")]
+    from_checkpoint: Option<Start>,
     #[command(flatten)]
     limits: LimitArgs,
     /// New spending limit for the whole task, in FTNS.
@@ -207,6 +211,15 @@ pub(crate) struct Retry {
     /// Print the task's id and return at once.
     #[arg(long, conflicts_with_all = ["output", "overwrite", "keep_names"])]
     detach: bool,
+}
+
+/// Where the parts of a retry start.
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Start {
+    Last,
+    Previous,
+    Confirmed,
+    None,
 }
 
 impl Task {
@@ -317,6 +330,12 @@ impl Retry {
             max_cost_uftns: self.max_cost,
             mandate: None,
             failed: self.failed,
+            from_checkpoint: self.from_checkpoint.map(|start| match start {
+                Start::Last => CheckpointChoice::Last,
+                Start::Previous => CheckpointChoice::Previous,
+                Start::Confirmed => CheckpointChoice::Confirmed,
+                Start::None => CheckpointChoice::None,
+            }),
             limits,
             secrets,
         };

@@ -298,6 +298,9 @@ pub struct RetryRequest {
     pub mandate: Option<Mandate>,
     /// Also run the parts again whose exit code is not zero.
     pub failed: bool,
+    /// The checkpoint from which the parts continue. It is required if the last one of a part is
+    /// unconfirmed.
+    pub from_checkpoint: Option<mesh30k_types::checkpoint::CheckpointChoice>,
     /// For a native task: the limits of the parts that run again. Later retries keep them.
     pub limits: NewLimits,
     /// The task's secrets. The node deleted their values when the task ended.

@@ -301,7 +301,8 @@ impl Request {
             .as_deref()
             .map(|key| session.wallet(key))
             .transpose()?;
-        let saves_files = kind == Kind::Native || output_dir.is_some();
+        // The collector saves the results of a task that records this directory.
+        let saves_files = kind == Kind::Native || output_dir.is_some() || self.detach;
         let work_dir = if saves_files {
             std::env::current_dir()?.to_str().map(str::to_owned)
         } else {

@@ -246,6 +246,7 @@ impl Task {
             max_cost_uftns,
             mandate,
             failed,
+            from_checkpoint,
             limits,
             secrets,
         }: RetryRequest,
@@ -327,7 +328,7 @@ impl Task {
             }
             _ => {}
         }
-        let choices = task.record().choose_checkpoints(None, failed);
+        let choices = task.record().choose_checkpoints(from_checkpoint, failed);
         let choices = choices.map_err(|refusal| TaskError::Conflict(refusal.detail))?;
         self.renew_secrets(secrets).await?;
 

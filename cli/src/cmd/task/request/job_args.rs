@@ -94,11 +94,11 @@ pub(super) struct JobArgs {
     /// repeated.
     #[arg(long, value_name = "NAME", help_heading = "Environment")]
     no_env: Vec<String>,
-    /// Run a native job with the packages of a virtual or conda environment, an environment.yml, a
-    /// requirements.txt or a pyproject.toml.
+    /// Run a native job with the packages of a virtual or conda environment, an interpreter such as
+    /// python3, an environment.yml, a requirements.txt or a pyproject.toml.
     ///
-    /// With --project, the default is the active environment, else the project's .venv, else its
-    /// own file. `pyproject.toml[test]` adds an extra or a group, and `none` selects the host's
+    /// With --project, the default is the active environment, else the project's .venv or Poetry
+    /// environment, else its own file. `pyproject.toml[test]` adds an extra or a group, and `none` selects the host's
     /// packages.
     #[arg(long, value_name = "FILE", help_heading = "Environment")]
     environment: Option<String>,
@@ -148,7 +148,9 @@ pub(super) struct JobArgs {
     /// Continue from the state that the program saves in this directory or file, if its host stops
     /// or fails.
     ///
-    /// The job's files are copied off its host between two saves, and the next run finds them.
+    /// The job's files are copied off its host, and the next run finds them if the save is whole:
+    /// one closed file, a rename to PATH, a file COMPLETE that is created last, or a save after
+    /// SIGTERM with exit code 0. Otherwise you choose, with `task retry --from-checkpoint`.
     /// Before a drain or a stop, the program gets SIGTERM and 60 s to save. If PATH exists here,
     /// the first run starts with it.
     #[arg(long, value_name = "PATH", value_parser = job_path, help_heading = "Checkpoints")]

@@ -227,12 +227,12 @@ mod tests {
             exit_code: 0,
             error: None,
             streams: [("stdout", Vec::new()), ("stderr", Vec::new())],
-            files: vec![("web/package.json".to_owned(), Vec::new())],
+            files: vec![("web/tsconfig.json".to_owned(), Vec::new())],
         };
 
         for (out, is_saved) in [("", false), ("web", false), ("web/results", true)] {
             assert_eq!(output.save(&directories, out).is_ok(), is_saved, "{out}");
-            let file = dir.path().join(out).join("web/package.json");
+            let file = dir.path().join(out).join("web/tsconfig.json");
             assert_eq!(file.exists(), is_saved, "{out}");
         }
     }

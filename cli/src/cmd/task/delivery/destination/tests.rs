@@ -352,10 +352,10 @@ fn any_repository_counts_as_a_project() {
 #[test]
 fn repository_below_the_named_directory_needs_consent() {
     let project = Project::with(&["code/web/.git/config"]);
-    let files = "fit.csv web/package.json";
+    let files = "fit.csv web/tsconfig.json";
     let mut destination = project.deliver(Outputs::OutDir, Some("code"), OVERWRITE, &[files]);
     assert_eq!(project.list("code"), "fit.csv web/.git/config");
 
     destination.update_project().unwrap();
-    assert_eq!(project.read("code/web/package.json"), CONTENT);
+    assert_eq!(project.read("code/web/tsconfig.json"), CONTENT);
 }
