@@ -57,9 +57,7 @@ def prepare_environment(source: Source) -> Json:
 
     with tempfile.TemporaryDirectory() as directory:
         files = [] if source is None else [environment_file(source, directory)]
-        answer = run_task_command("environment", "--python", sys.executable, "--", *files, stdin=subprocess.DEVNULL)
-    # An older command has no `env`.
-    return {"env": {}, **answer}
+        return run_task_command("environment", "--python", sys.executable, "--", *files, stdin=subprocess.DEVNULL)
 
 
 def environment_file(source: str | os.PathLike[str] | Sequence[str], directory: str) -> str:

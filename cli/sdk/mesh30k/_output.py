@@ -117,9 +117,6 @@ class Output:
         """Returns why the process failed, if it did. The options are those that raise the limits."""
         [(kind, value)] = self._ending.items()
         if kind == "code" and value == 0:
-            # A caller would take the rest of out/ for the whole result.
-            if missing := [*self.omitted.get("link", ()), *self.omitted.get("special", ())]:
-                return JobFailed(f"{self.origin} cannot return the links or special files {missing!r}; write copies")
             return None
         if kind == "out_of_memory":
             limit_mib = value["limit_bytes"] >> 20

@@ -26,14 +26,13 @@ use mesh30k_runtime::access::ROUTE_CLASSES;
 use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_types::caller::Caller;
 
-use super::live::VIEWERS_MAX;
 use super::state::Member;
 use super::tasks::DOWNLOADS_MAX;
 use crate::http::bearer::{AGENT, Credential, Identity, OWNER, SPENDER, Scheme, token};
 use crate::http::connections::Connection;
 use crate::http::hosts::{AllowedHosts, is_remote};
 use crate::http::problem::ApiError;
-use crate::http::shares::{FromDisk, Pool, Share, Shares};
+use crate::http::shares::{FromDisk, Pool, Share, Shares, VIEWERS_MAX};
 
 /// How often an open stream checks that its token is still valid. Polling also notices an expiry.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -15,6 +15,7 @@ fn files_come_back_and_enter_the_project_only_with_consent() {
     results_of_an_earlier_run_are_named(&user);
     collector_takes_over_when_the_terminal_closes(&user);
     uv_checks_a_lock_only_in_confinement(&user);
+    incomplete_list_of_live_files_fails(&user);
 }
 
 fn stray_files_and_links_come_back(user: &Member) {
@@ -22,7 +23,7 @@ fn stray_files_and_links_come_back(user: &Member) {
     write(
         user,
         "fit.sh",
-        "echo 42 >fit.csv; echo 9 >out/9.pt; ln -s 9.pt out/last.pt; echo >~/notes; rm fit.sh",
+        "echo 42 >fit.csv; echo 9 >out/9.pt; ln -s 9.pt out/last.pt; echo 7 >~/notes; rm fit.sh",
     );
     exits(
         user,
@@ -31,29 +32,29 @@ fn stray_files_and_links_come_back(user: &Member) {
         &[
             "/data/mesh30k-results/",
             "fit.csv",
-            "notes: left in",
+            "job-home/notes",
             "fit.sh: deleted",
         ],
     );
     assert_eq!(
         ok(
             user,
-            "cat ../data/mesh30k-results/*/fit.csv; readlink results/last.pt; ls *.sh"
+            "cat ../data/mesh30k-results/*/fit.csv ../data/mesh30k-results/*/job-home/notes; readlink results/last.pt; ls *.sh"
         ),
-        "42 9.pt fit.sh"
+        "42 7 9.pt fit.sh"
     );
+
+    let quiet = exits(user, 0, "mesh30k run -- sh -c 'echo >~/.settings'", &[]);
+    assert!(!quiet.stderr.contains("settings"), "{quiet:?}");
+    ok(user, "mesh30k run --detach -- echo overnight");
+    wait_until(user, "grep overnight ../data/mesh30k-results/*/job-stdout");
 }
 
 fn project_changes_only_with_consent(user: &Member) {
     write(user, "config", "mine");
     let run =
         "mesh30k run --project --out fresh -- sh -c 'mkdir fresh && echo | tee fresh/a.txt config'";
-    exits(
-        user,
-        0,
-        run,
-        &["later jobs will not see this version: config;"],
-    );
+    exits(user, 0, run, &[": config"]);
     let run =
         "mesh30k run --project --out . -- sh -c 'printf new | tee config model.pt conftest.py'";
     let stderr = unwrapped(
@@ -165,6 +166,15 @@ fn uv_checks_a_lock_only_in_confinement(user: &Member) {
     let run = "chmod +x bin/uv; PATH=$PWD/bin:$PATH; cd locked; mesh30k run --project -- true";
     exits(user, MESH_FAILED, run, &["code has run"]);
     assert!(!canary.exists());
+}
+
+fn incomplete_list_of_live_files_fails(user: &Member) {
+    let job = "d=$(printf %0240d 0); d=$d/$d/$d/$d; mkdir -p $d; cd $d; touch $(seq 600); sleep 60";
+    let id = ok(user, &format!("mesh30k run --detach -- sh -c '{job}'"));
+    let list = format!("mesh30k task files {id} >/dev/null");
+    let is_refused = format!("! {list} 2>error && grep -q \"left out\" error");
+    wait_until(user, &is_refused);
+    ok(user, &format!("mesh30k task cancel {id}"));
 }
 
 fn wait_until(user: &Member, condition: &str) {

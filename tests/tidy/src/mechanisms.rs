@@ -213,8 +213,12 @@ const MECHANISMS: &[Mechanism] = &[
         ],
         exemptions: &[
             (
-                "cli/src/cmd/task/input/tree/omissions.rs",
-                "tells whether the user sends their home directory",
+                "node/client/src/manifest/",
+                "tells which directories the user has chosen to send",
+            ),
+            (
+                "cli/src/cmd/task/environment/changes.rs",
+                "tells whether the user has asked to send a file of their own",
             ),
             (
                 "cli/src/cmd/task/environment/snapshot.rs",

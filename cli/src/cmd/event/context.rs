@@ -206,3 +206,19 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn context_is_whole_or_needs_a_decision() {
+        let dir = tempfile::tempdir().unwrap();
+        let listed = || list(dir.path(), &SendArgs::default());
+        std::fs::write(dir.path().join(".zarray"), "{}").unwrap();
+        assert!(listed().unwrap().keys().eq([".zarray"]));
+
+        std::fs::write(dir.path().join("server.key"), "secret").unwrap();
+        assert!(listed().unwrap_err().to_string().contains("server.key"));
+    }
+}

@@ -81,7 +81,7 @@ pub(crate) enum Token {
         /// Name of the token.
         name: AgentName,
     },
-    /// Renew a token's spending limit, so that it can spend the whole amount again.
+    /// Renew a token's limit, so that it has its whole amount again.
     #[command(after_help = "Example: mesh30k node token renew editor")]
     Renew {
         /// Name of the token.

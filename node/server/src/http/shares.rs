@@ -23,6 +23,10 @@ use parking_lot::Mutex;
 
 use super::problem::ApiError;
 
+/// Maximum number of concurrent live streams. Streams need their own limit, because the request guard
+/// stops counting a request once its response starts.
+pub(crate) const VIEWERS_MAX: usize = 32;
+
 /// Body budget of one caller. It fits the largest call plus some smaller requests.
 const CALLER_BYTES_MAX: usize = 80 << 20;
 /// Body budget of a caller with job rights. It fits the largest task specification.

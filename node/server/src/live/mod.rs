@@ -31,11 +31,9 @@ use super::openapi::EventStream;
 use super::state::ApiState;
 use crate::http::bearer::Identity;
 use crate::http::problem::ApiError;
+use crate::http::shares::VIEWERS_MAX;
 use crate::ledger::earnings::EarningsCache;
 
-/// Maximum number of concurrent streams. Streams need their own limit, because the request guard
-/// stops counting a request once its response starts.
-pub(super) const VIEWERS_MAX: usize = 32;
 /// Maximum number of blocks plus transactions to scan per earnings request.
 const REQUEST_BUDGET: usize = 20_000;
 /// Interval between updates of the stream.

@@ -103,7 +103,6 @@ CASES = {
     "response without input": (without("input", response()), 400, "input"),
     "embedding": (embedding(), 200, '"embedding"'),
     "embedding in base64": (embedding(encoding_format="base64"), 200, "base64"),
-    "embedding of tokens": (embedding(input=[1000, 1001]), 200, '"embedding"'),
     "embedding without input": (without("input", embedding()), 400, "input"),
 }
 
@@ -139,6 +138,9 @@ def main():
             failures.append(f"{name}: wanted {status} with {words}, but the server said {direct.status_code} {direct.text[:2000]}")
         elif comparable(direct) != comparable(meshed):
             failures.append(f"{name}:\n  direct {direct.text[:2000]}\n  mesh {meshed.status_code} {meshed.text[:2000]}")
+    # Token ids mean other words to each model, so the mesh refuses what the server would take.
+    path, body = embedding(input=[1000, 1001])
+    assert (server.post(path, json=body).status_code, mesh.post(path, json=body).status_code) == (200, 400)
     print(*failures, f"{len(CASES) - len(failures)} of {len(CASES)} kinds of request agree", sep="\n")
     sys.exit(bool(failures))
 

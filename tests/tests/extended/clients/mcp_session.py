@@ -118,7 +118,7 @@ async def commands_need_a_token_with_jobs(mesh):
 
 
 async def name_of_an_agent_calls_it(mesh):
-    with running("agent", "attach", "shout", "--no-trial", "--", "tr", "a-z", "A-Z"):
+    with running("agent", "attach", "shout", "--allow=anyone", "--no-trial", "--", "tr", "a-z", "A-Z"):
         await until(lambda: mesh.works("run", program="shout", stdin="a"))
         assert (await mesh.done("run", program="shout", stdin="hello"))["output"] == "HELLO"
 
@@ -154,7 +154,7 @@ async def session(mesh):
         await shell("mesh30k", "node", "token", "revoke", "first")
         await mesh.refused("mesh30k node token add", "balance")
         await new_token("second")
-        with running("agent", "attach", "slow", "--no-trial", "--", "sleep", "600"):
+        with running("agent", "attach", "slow", "--allow=anyone", "--no-trial", "--", "sleep", "600"):
 
             async def is_attached():
                 return (await mesh.done("find"))["agents"]

@@ -3,6 +3,7 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
+use mesh30k_tests::cli::{MESH_FAILED, unwrapped};
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{exits, joined, ok, read, start, started, write};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
@@ -14,15 +15,15 @@ use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 const JOB: &str = r#"set -e
 run=$(($(cat ckpt/latest 2>/dev/null || echo 0) + 1))
 save() { mkdir -p ckpt; echo $run >ckpt/state; ln -sf state ckpt/latest; }
-echo $run >>runs.log
+echo $run | tee -a runs.log >>~/.runs
 case $run in
 1) rm todo; touch -d 2020-01-01 old; trap 'save; exit 0' TERM; echo "run 1" ;;
 2) exec 3>ckpt/state; echo "run 2"; sleep 2; echo 2 >&3; exec 3>&- ;;
 3) mkfifo ~/never; (read line <~/never) & worker=$!
-   trap 'sleep 0.2; kill -0 $worker; save; exit 1' TERM; echo "run 3" ;;
+   trap 'sleep 0.2; kill -0 $worker; save; exit 143' TERM; echo "run 3" ;;
 4) exec 4>>runs.log; echo "run 4"; save; until [ -e "$1/tear" ]; do sleep 0.1; done
    exec 3>ckpt/state; echo 7 >&3; sleep 2; echo torn ;;
-*) [ ! -e todo ]; echo "run $run in $(date -r old +%Y)"; exit 0 ;;
+*) [ ! -e todo ]; cmp runs.log ~/.runs; echo "run $run in $(date -r old +%Y)"; exit 0 ;;
 esac
 sleep 1000 & wait"#;
 
@@ -64,7 +65,7 @@ fn job_continues_after_a_drain_a_restart_a_retry_and_a_kill() {
         "1"
     );
     let renamed = format!("mesh30k task files {id} --out ../safe; ls ../safe/old*");
-    assert_eq!(ok(&ana, &renamed), "../safe/old.untrusted");
+    assert_eq!(ok(&ana, &renamed), "../safe/old");
     ok(&ben, "mesh30k node drain --wait");
     assert_eq!(
         exits(
@@ -152,7 +153,7 @@ fn failed_save_after_sigterm_does_not_replace_the_good_one() {
 
 /// Saves two files in one of several ways. A second run prints what it finds.
 const SAVER: &str = r#"
-cat ckpt/a ckpt/b 2>/dev/null && exit
+cat ckpt/* 2>/dev/null && exit
 in_place() { mkdir -p ckpt; echo $1 >ckpt/a; echo $1 >ckpt/b; }
 one_by_one() { mkdir -p ckpt; for name in a b; do echo $1 >new; mv new ckpt/$name; done; }
 renamed() { mkdir new; echo $1 >new/a; echo $1 >new/b; rm -rf ckpt; mv new ckpt; }
@@ -169,6 +170,7 @@ fn only_exact_rules_confirm_a_checkpoint() {
         ("renamed 1", true),
         ("marked 1", true),
         (r#"trap "in_place 1; exit 0" TERM"#, true),
+        ("mkdir ckpt; (echo 1; echo 1) >ckpt/a", true),
         (r#"trap "in_place 1; exit 3" TERM"#, false),
         (r#"in_place 1; trap "exit 0" TERM"#, false),
         ("one_by_one 1", false),
@@ -180,27 +182,32 @@ fn only_exact_rules_confirm_a_checkpoint() {
         ok(&ana, &format!("mesh30k task cancel {id}"));
         wait_for(&ana, &format!("task show {id}"), "cancelled");
 
-        let end = exits(&ana, 0, &format!("mesh30k task retry {id}"), &[]);
-        assert_eq!(end.stdout, "1\n1\n", "{script}");
-        let is_warned = end.stderr.contains("unconfirmed");
-        assert_eq!(is_warned, !is_confirmed, "{script}: {end:?}");
+        let mut retry = format!("mesh30k task retry {id}");
+        if !is_confirmed {
+            retry = advice(&exits(&ana, MESH_FAILED, &retry, &["unconfirmed"]).stderr);
+        }
+        assert_eq!(ok(&ana, &retry), "1 1", "{script}");
     }
 }
 
+/// Returns the command with which a message offers to continue.
+fn advice(stderr: &str) -> String {
+    let text = unwrapped(stderr);
+    let command = text.split('`').find(|it| it.ends_with("checkpoint last"));
+    command.unwrap().to_owned()
+}
+
 #[test]
-fn long_pause_within_a_save_is_harmless_with_a_marker_and_reported_without() {
+fn long_pause_within_a_save_is_harmless_with_a_marker_and_stops_the_part_without() {
     let signals = tempfile::tempdir().unwrap();
     let dir = signals.path().display();
     let ana = started("ana", "init", &format!("lab --set native.paths={dir}"));
     write(&ana, "job.sh", SAVER);
 
     for save in ["marked", "in_place"] {
-        let gate = |name: &str| format!("until [ -e {dir}/{save}-{name} ]; do sleep 0.1; done");
-        let open = |name: &str| ok(&ana, &format!("touch {dir}/{save}-{name}"));
         let script = format!(
-            "{save} 1; {}; rm -f ckpt/COMPLETE; echo 2 >ckpt/a; {}; sleep 3; exit 1",
-            gate("tear"),
-            gate("end")
+            "{save} 1; until [ -e {dir}/{save} ]; do sleep 0.1; done; rm -f ckpt/COMPLETE; \
+             echo 2 >ckpt/a; sleep 3; [ {save} = in_place ] || exit 1"
         );
         let options = "--checkpoint ckpt --checkpoint-interval 1s --detach";
         let id = ok(
@@ -208,20 +215,20 @@ fn long_pause_within_a_save_is_harmless_with_a_marker_and_reported_without() {
             &format!("mesh30k run {options} -- sh job.sh '{script}'"),
         );
         let copy = format!("task files {id} --from-checkpoint");
-        wait_for(&ana, &format!("{copy} ckpt/b"), "1");
-        open("tear");
-        if save == "in_place" {
-            wait_for(&ana, &format!("{copy} ckpt/a"), "2");
-        }
-        open("end");
-        exits(&ana, 1, &format!("mesh30k task wait {id}"), &[]);
-
+        let wait = format!("mesh30k task wait {id}");
         let retry = format!("mesh30k task retry --failed {id}");
+        wait_for(&ana, &format!("{copy} ckpt/b"), "1");
+        ok(&ana, &format!("touch {dir}/{save}"));
+
         if save == "marked" {
+            exits(&ana, 1, &wait, &[]);
             assert_eq!(ok(&ana, &retry), "1 1");
         } else {
-            exits(&ana, 0, &retry, &["unconfirmed", "=previous"]);
-            assert_eq!(ok(&ana, &format!("mesh30k {copy}=previous ckpt/a")), "1");
+            wait_for(&ana, &format!("{copy} ckpt/a"), "2");
+            ok(&ana, "mesh30k node drain --wait && mesh30k node resume");
+            let stopped = exits(&ana, MESH_FAILED, &wait, &["unconfirmed"]);
+            let retry = advice(&stopped.stderr).replace("last", "previous");
+            assert_eq!(ok(&ana, &retry), "1 1");
         }
     }
 }
@@ -284,8 +291,8 @@ fn training_survives_ten_drains_and_ten_kills() {
     training.check_weights(&ana);
 }
 
-/// The training declares nothing, and the owner's program takes the job's only core for three
-/// quarters of the time. It spares the seconds in which PyTorch starts.
+/// The owner's program takes the job's only core for three quarters of the time.
+/// It spares the seconds in which PyTorch starts.
 #[test]
 #[ignore = "needs root, installs PyTorch, and takes minutes: make soak"]
 fn training_survives_twenty_kills_on_a_busy_host() {

@@ -186,7 +186,7 @@ fn image_sets_up_the_job(laptop: &Member) {
     );
     assert_eq!(
         read(laptop, "results/result.txt"),
-        "red small s /tmp first\n"
+        "red small s /mesh30k-home first\n"
     );
 
     let run = "mesh30k run --host host --image $R/tool";

@@ -2,8 +2,8 @@
 
     PATH=$(.tools/lab.sh)/bin:$PATH TEST_HOSTS=ben python3 differential.py [PROJECT...]
 
-The host needs the same PATH, and both nodes need uv. A project is "equal", or "warned" if a warning names the cause of
-its difference, or else "SILENT". Each runs twice on the host: as in the README, and with `--out results`.
+The host needs the same PATH, and both nodes need uv. A project is "equal", "refused" if the command stops and names the
+cause, "warned" if a warning names a file that it has deleted, or else "SILENT". Each runs twice on the host: as in the README, and with `--out results`.
 """
 
 import hashlib
@@ -21,6 +21,8 @@ from common import HOSTS
 
 PROJECTS = tomllib.loads(Path(__file__).with_name("projects.toml").read_text())
 EQUAL_MIN = 12
+# The exit codes for a file that was not sent, and for a command that has stopped before the job.
+REFUSALS = (66, 125)
 RESULTS = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share", "mesh30k-results")
 TASK_DIRECTORY = r"^mesh30k-results/\w+/"
 JOB_HOME = TASK_DIRECTORY + r"(\.failed/part-0/)?job-home/"
@@ -66,6 +68,8 @@ def without_prefix(effects, prefix):
 
 def judge(project, local, remote, stderr):
     """A warning excuses only the effects that the project lists for it."""
+    if "refused" in project and remote["exit code"] in REFUSALS and project["refused"] in stderr:
+        return "refused", project["refused"]
     differences = {name for name, _ in local.items() ^ remote.items()}
     warnings = [line for line in stderr.splitlines() if line.startswith(("warning:", "mesh30k:"))]
     causes = project.get("differs", {})

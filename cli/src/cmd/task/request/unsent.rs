@@ -51,7 +51,11 @@ impl Unsent {
             } else {
                 "Send them from now on? With n, jobs run without them."
             };
-            let heading = format!("These stay on your machine, because {}:", why(first));
+            let heading = format!(
+                "{:?} stays on your machine, because {}. The job may need these:",
+                from_current(&first.local),
+                why(first)
+            );
             if question.settle(&heading, text)? {
                 if !may_repeat {
                     note("Run the command again.");

@@ -66,8 +66,11 @@ async fn ffmpeg_works() {
 
 #[tokio::test]
 async fn java_works() {
-    works_in_each_mode(r#"java -XshowSettings -version 2>&1 | grep "java.io.tmpdir = $TMPDIR$""#)
-        .await;
+    let dir = "$(java -XshowSettings -version 2>&1 | sed -n 's/^ *java.io.tmpdir = //p')";
+    works_in_each_mode(&format!(
+        r#"dir="{dir}"; rm "$(mktemp "${{dir:?}}/XXXXXX")""#
+    ))
+    .await;
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use mesh30k_ledger::types::plain_line;
 use mesh30k_platform::files::confined::Entry;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
@@ -160,7 +161,7 @@ impl Watcher {
 
     fn exit(&self) -> Option<Exit> {
         let path = self.read.as_ref()?;
-        Some(Exit::NotSent(path.replace(char::is_control, "?")))
+        Some(Exit::NotSent(plain_line(path)))
     }
 
     fn update(&mut self, may_be_own: bool) -> Result<(), Failure> {
