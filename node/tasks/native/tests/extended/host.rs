@@ -264,7 +264,11 @@ impl Host {
         let mut archive = bytes.as_slice();
         let index = OutputIndex::read(&mut archive).unwrap();
         assert_eq!(index.exit, execution.exit);
-        let mut next = |size| std::io::read_to_string((&mut archive).take(size)).unwrap();
+        let mut next = |size| {
+            let mut bytes = Vec::new();
+            (&mut archive).take(size).read_to_end(&mut bytes).unwrap();
+            String::from_utf8_lossy(&bytes).into_owned()
+        };
         let stdout = next(index.stdout_bytes);
         let stderr = next(index.stderr_bytes);
         let files = index.files.values().copied().map(next).collect();
