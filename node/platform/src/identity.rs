@@ -43,14 +43,7 @@ pub fn network_namespace() -> io::Result<String> {
 /// # Errors
 /// The process is hidden, or the system is unsupported.
 pub fn init_started_ticks() -> io::Result<u64> {
-    procfs::read("1/stat", |stat| {
-        stat.rsplit_once(')')?
-            .1
-            .split_whitespace()
-            .nth(19)?
-            .parse()
-            .ok()
-    })
+    procfs::parse("1/stat").map(|stat: procfs_core::process::Stat| stat.starttime)
 }
 
 /// Returns the permanent MAC addresses of the network cards. Virtual interfaces and random

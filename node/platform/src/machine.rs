@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::Ipv4Addr;
 
+use procfs_core::net::RouteEntries;
+
 use crate::procfs::{self, TICK_MS};
 
 /// Returns the size of the machine's memory in KiB.
@@ -27,18 +29,15 @@ pub fn cpu_info() -> io::Result<String> {
 /// # Errors
 /// The routing table cannot be read, or the system is unsupported.
 pub fn default_gateway() -> io::Result<Option<Ipv4Addr>> {
-    procfs::read("net/route", |routes| Some(gateway_in(routes)))
+    procfs::parse("net/route").map(|routes| gateway_in(&routes))
 }
 
-fn gateway_in(routes: &str) -> Option<Ipv4Addr> {
-    let gateway = routes.lines().find_map(|line| {
-        let mut fields = line.split_whitespace().skip(1);
-        fields
-            .next()
-            .filter(|destination| *destination == "00000000")?;
-        u32::from_str_radix(fields.next()?, 16).ok()
-    })?;
-    Some(Ipv4Addr::from(gateway.to_ne_bytes()))
+fn gateway_in(routes: &RouteEntries) -> Option<Ipv4Addr> {
+    let default = routes
+        .0
+        .iter()
+        .find(|route| route.destination.is_unspecified())?;
+    Some(default.gateway)
 }
 
 /// How a core was used for a while.
@@ -166,10 +165,15 @@ mod tests {
 
     #[test]
     fn finds_the_gateway_of_the_default_route() {
-        let local = "Iface\tDestination\tGateway\neth0\t0001A8C0\t00000000\n";
-        assert_eq!(gateway_in(local), None);
+        use procfs_core::FromRead as _;
+
+        let gateway = |text: &str| gateway_in(&RouteEntries::from_read(text.as_bytes()).unwrap());
+        let local = "Iface Destination Gateway\neth0 0001A8C0 00000000 0001 0 0 0 00FFFFFF 0 0 0\n";
+        assert_eq!(gateway(local), None);
         assert_eq!(
-            gateway_in(&format!("{local}eth0\t00000000\t0101A8C0\t0003\n")),
+            gateway(&format!(
+                "{local}eth0 00000000 0101A8C0 0003 0 0 0 00000000 0 0 0\n"
+            )),
             Some([192, 168, 1, 1].into())
         );
     }

@@ -26,6 +26,8 @@ pub fn network_file_system(path: &Path) -> io::Result<Option<&'static str>> {
     })
 }
 
+/// Reads only the fields before the options. WSL does not escape spaces in those, and `procfs-core`
+/// then rejects the whole table.
 fn network_type_in(mounts: &str, path: &Path) -> Option<&'static str> {
     let containing = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
@@ -51,5 +53,11 @@ mod tests {
         let found = ["/home/a", "/home/x/a", "/homes", "/my lab"]
             .map(|path| network_type_in(mounts, path.as_ref()));
         assert_eq!(found, [Some("nfs4"), None, None, Some("sshfs")]);
+    }
+
+    #[test]
+    fn options_may_contain_spaces() {
+        let mounts = "a / ext4 rw 0 0\nb /host 9p rw,path=C:\\Program Files;uid=0 0 0\n";
+        assert_eq!(network_type_in(mounts, "/host/a".as_ref()), Some("9p"));
     }
 }

@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use procfs_core::process::{Schedstat, Stat as ProcStat};
+
 use crate::IS_LINUX;
 use crate::procfs::{self, TICK_MS, number};
 
@@ -24,24 +26,18 @@ impl Stat {
     /// # Errors
     /// The process does not exist, or the system is unsupported.
     pub fn of(pid: u32) -> io::Result<Self> {
-        procfs::read(&format!("{pid}/stat"), Self::parse)
+        procfs::parse(&format!("{pid}/stat")).map(|stat| Self::summarize(&stat))
     }
 
-    /// Reads fields 3, 4, 14 and 15; see `man 5 proc_pid_stat`.
-    fn parse(stat: &str) -> Option<Self> {
-        // Field 2 is a name in parentheses, which can contain any character.
-        let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-        let is_runnable = fields.next()? == "R";
-        let parent = fields.next()?.parse().ok()?;
-        let user_ticks: u64 = fields.nth(9)?.parse().ok()?;
-        let system_ticks = fields.next()?.parse().ok()?;
-        Some(Self {
-            parent,
-            cpu_ms: user_ticks
-                .saturating_add(system_ticks)
+    fn summarize(stat: &ProcStat) -> Self {
+        Self {
+            parent: stat.ppid.unsigned_abs(),
+            cpu_ms: stat
+                .utime
+                .saturating_add(stat.stime)
                 .saturating_mul(TICK_MS),
-            is_runnable,
-        })
+            is_runnable: stat.state == 'R',
+        }
     }
 }
 
@@ -50,11 +46,10 @@ impl Stat {
 /// # Errors
 /// The process does not exist, or the system is unsupported.
 pub fn last_core(pid: u32) -> io::Result<usize> {
-    // This is field 39, and the fields after the name begin with the third.
-    procfs::read(&format!("{pid}/stat"), |stat| {
-        let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
-        fields.nth(39 - 3)?.parse().ok()
-    })
+    let stat: ProcStat = procfs::parse(&format!("{pid}/stat"))?;
+    stat.processor
+        .and_then(|core| core.try_into().ok())
+        .ok_or_else(|| io::Error::other(format!("the kernel names no core for process {pid}")))
 }
 
 /// A measure of the memory of a process.
@@ -141,10 +136,8 @@ pub fn cpu_time_of_this_thread() -> io::Result<Duration> {
 }
 
 fn cpu_time_in(thread: &str) -> io::Result<Duration> {
-    let nanos = procfs::read(&format!("{thread}/schedstat"), |text| {
-        text.split_whitespace().next()?.parse().ok()
-    })?;
-    Ok(Duration::from_nanos(nanos))
+    let times: Schedstat = procfs::parse(&format!("{thread}/schedstat"))?;
+    Ok(Duration::from_nanos(times.sum_exec_runtime))
 }
 
 /// Returns the cgroups of a process, one line for each hierarchy; see `man 7 cgroups`.
@@ -223,16 +216,21 @@ mod tests {
 
     #[test]
     fn cpu_time_is_user_plus_system_time() {
-        let stat = Stat::parse("7 (a) b) R 1 7 7 0 -1 4194304 90 0 0 0 120 3 55 66 39 19 1");
+        use procfs_core::FromRead as _;
+
+        let line = format!(
+            "7 (a) b) R 1 7 7 0 -1 4194304 90 0 0 0 120 3 55 66 39 19 1{}",
+            " 0".repeat(32)
+        );
+        let stat = ProcStat::from_read(line.as_bytes()).unwrap();
         assert_eq!(
-            stat,
-            Some(Stat {
+            Stat::summarize(&stat),
+            Stat {
                 parent: 1,
                 cpu_ms: 1_230,
                 is_runnable: true
-            })
+            }
         );
-        assert_eq!(Stat::parse("7 (a) R 1"), None);
     }
 
     #[test]

@@ -1,13 +1,23 @@
 //! Access to Linux's `/proc`; see `man 5 proc`. Names are relative to it, and errors include the
 //! path.
+//!
+//! Prefer [`parse`], which uses `procfs-core`. [`read`] is for files that the crate does not fit: it
+//! drops the numbers of the cores in `stat`, and rejects a `status` that lacks any of its fields.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
+
+use procfs_core::FromRead;
 
 use crate::{IS_LINUX, unsupported};
 
 /// The unit of CPU times (`USER_HZ`), in ms.
 pub(crate) const TICK_MS: u64 = 10;
+
+/// Reads a file into a type of `procfs-core`.
+pub(crate) fn parse<T: FromRead>(name: &str) -> io::Result<T> {
+    read(name, |text| T::from_read(text.as_bytes()).ok())
+}
 
 /// Reads and parses a file. It need not be UTF-8, because a process can give itself any name.
 pub(crate) fn read<T>(name: &str, parse: impl FnOnce(&str) -> Option<T>) -> io::Result<T> {

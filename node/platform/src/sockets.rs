@@ -1,4 +1,7 @@
 //! The TCP sockets of this network namespace.
+//!
+//! Lookups stop at the row that they need. `procfs-core` always reads a whole table, which is slow
+//! on a host with many connections.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, ErrorKind};
