@@ -95,10 +95,14 @@ impl Line {
         let mut line = Self::default();
         for (tone, text) in &self.0 {
             for letter in text.split_inclusive(|_| true) {
-                if line.width() + width(letter) > columns {
-                    lines.push(std::mem::replace(&mut line, Tone::Plain.of("    ")));
+                // Measure the result, because a letter can widen the one before it.
+                let longer = line.clone().and(*tone, letter);
+                if longer.width() > columns {
+                    lines.push(line);
+                    line = Tone::Plain.of("    ").and(*tone, letter);
+                } else {
+                    line = longer;
                 }
-                line = line.and(*tone, letter);
             }
         }
         lines.push(line);
@@ -144,5 +148,11 @@ mod tests {
             "{shown:?}"
         );
         assert_eq!(shown.concat().matches(['x', '字']).count(), 129);
+    }
+
+    #[test]
+    fn emoji_presentation_does_not_overflow_a_line() {
+        let lines = Tone::Plain.of("1234567\u{2764}\u{fe0f}").fold(8);
+        assert!(lines.iter().all(|line| line.width() <= 8), "{lines:?}");
     }
 }

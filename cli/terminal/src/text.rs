@@ -1,6 +1,7 @@
 //! Number formatting and word wrapping.
 
 use mesh30k_ledger::types::SpanMs;
+use unicode_width::UnicodeWidthStr as _;
 
 /// Formats an integer with thousands separators: `1,680`.
 pub fn grouped(number: u64) -> String {
@@ -47,14 +48,9 @@ pub fn count(number: usize, noun: &str) -> String {
     )
 }
 
-/// Returns an upper bound on the display width. To keep this simple, whole Unicode ranges (East
-/// Asian scripts and pictographs) count as double width.
+/// Returns the display width in columns.
 pub(crate) fn width(text: &str) -> usize {
-    let is_wide =
-        |letter| matches!(letter, '\u{1100}'..='\u{115f}' | '\u{2300}'..='\u{23ff}' | '\u{25fd}'..);
-    text.chars()
-        .map(|letter| 1 + usize::from(is_wide(letter)))
-        .sum()
+    text.width()
 }
 
 /// Wraps text into lines of at most `columns` columns, each starting with `indent`. A word that
@@ -135,6 +131,12 @@ mod tests {
             assert_eq!(shown, ["0.0 %", "< 0.1 %", "99.9 %", "100.0 %"]);
         }
         assert_eq!(percent(1, 1_000), "0.1 %");
+    }
+
+    #[test]
+    fn width_counts_columns() {
+        let widths = ["字", "e\u{301}", "✓", "😀", "ｶ"].map(width);
+        assert_eq!(widths, [2, 1, 1, 2, 1]);
     }
 
     #[test]
