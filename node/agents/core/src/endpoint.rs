@@ -206,7 +206,11 @@ impl Endpoint {
             },
             Self::Speech => EndpointInfo::new("audio/speech", Product::Speech),
             Self::LlamaCompletion => EndpointInfo::llama_completion("completion"),
-            Self::Tokenize => EndpointInfo::llama_conversion("tokenize"),
+            // vLLM has this endpoint too, and calls the text `prompt`.
+            Self::Tokenize => EndpointInfo {
+                takes_prompt: true,
+                ..EndpointInfo::llama_conversion("tokenize")
+            },
             Self::Detokenize => EndpointInfo::llama_conversion("detokenize"),
             Self::ApplyTemplate => EndpointInfo::llama_conversion("apply-template"),
         }

@@ -23,7 +23,9 @@ use crate::calls::tunnel::{Route, Sockets};
 use crate::files::LocalFiles;
 
 const PROGRAM: &str = "llama-server";
-const RPC_PROGRAM: &str = "rpc-server";
+const RPC_PROGRAM: &str = "ggml-rpc-server";
+/// Its name in releases before July 2026.
+const OLDER_RPC_PROGRAM: &str = "rpc-server";
 /// The variables that the program may need in order to start.
 const SAVED_VARIABLES: [&str; 2] = ["PATH", "LD_LIBRARY_PATH"];
 /// The variables that belong to one model. They must not reach all models from the node's
@@ -213,13 +215,16 @@ impl Llama {
     /// Returns the path of `rpc-server`. Fails if this installation cannot take part in a split
     /// model.
     pub(super) fn rpc_server(&self) -> Result<PathBuf, Failure> {
-        let program = self.program.with_file_name(RPC_PROGRAM);
-        if !program.is_file() {
+        let program = [RPC_PROGRAM, OLDER_RPC_PROGRAM]
+            .into_iter()
+            .map(|name| self.program.with_file_name(name))
+            .find(|program| program.is_file());
+        let Some(program) = program else {
             return Err(Failure::failed(format!(
-                "llama.cpp has no {RPC_PROGRAM} beside {PROGRAM}; build it with -DGGML_RPC=ON, and \
-                 run `mesh30k model serve` again"
+                "llama.cpp has no {OLDER_RPC_PROGRAM} or {RPC_PROGRAM} beside {PROGRAM}; build it \
+                 with -DGGML_RPC=ON, and run `mesh30k model serve` again"
             )));
-        }
+        };
         if self.is_unconfined {
             return Err(Failure::failed(
                 "RPC needs confinement, so it needs Linux 6.2 and no --unconfined",
@@ -398,6 +403,20 @@ mod tests {
         );
         let listener = TcpListener::from(sockets(SocketCall::Bind).unwrap());
         assert_eq!(listener.local_addr().unwrap(), address);
+    }
+
+    #[test]
+    fn rpc_server_is_found_under_both_names() {
+        let folder = tempfile::tempdir().unwrap();
+        let llama = Llama::new(&folder.path().join(PROGRAM), Vec::new()).unwrap();
+        llama.rpc_server().unwrap_err();
+
+        // A rebuild in the same directory leaves the older program behind.
+        for name in ["rpc-server", "ggml-rpc-server"] {
+            let program = folder.path().join(name);
+            std::fs::write(&program, "").unwrap();
+            assert_eq!(llama.rpc_server().unwrap(), program);
+        }
     }
 
     #[test]

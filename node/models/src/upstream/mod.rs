@@ -3,7 +3,8 @@
 //!
 //! A call with an endpoint is proxied: the request reaches the server with only `model` changed,
 //! and the server's status and bytes go to the node as they arrive. Any other call is text in, text
-//! out. A prompt that the server would cut is refused (`ollama`).
+//! out. Ollama needs more: a prompt that it would cut is refused, and a token limit gets the name
+//! that it reads (`ollama`).
 
 mod facts;
 mod http;
@@ -177,8 +178,30 @@ impl Model {
             fields.insert((*name).to_owned(), to_raw_value(value).map_err(invalid)?);
         }
 
+        if self.is_ollama()
+            && let Some(limit) = ollama::token_limit(endpoint, &fields)
+        {
+            let limit = to_raw_value(&limit).map_err(invalid)?;
+            fields.insert(ollama::LIMIT_FIELD.to_owned(), limit);
+        }
+
         if let Some(kind) = self.kind {
             self.check_kind(kind, endpoint)?;
+        }
+
+        // llama.cpp would answer vLLM's form with status 200 and no tokens.
+        if endpoint == Endpoint::Tokenize
+            && self.is_llama_cpp
+            && fields.contains_key("prompt")
+            && !fields.contains_key("content")
+        {
+            return Err(Refusal {
+                message: format!(
+                    "{} runs on llama.cpp, which ignores `prompt` here; send the text as `content`",
+                    self.id
+                ),
+                param: Some("prompt".into()),
+            });
         }
 
         // llama.cpp also takes `content`.
@@ -704,6 +727,52 @@ pub(crate) mod tests {
 
         let request = json!({ "messages": talk(99) });
         assert_eq!(status_of(&ollama(true, 1), Endpoint::Chat, &request), 200);
+    }
+
+    #[test]
+    fn ollama_gets_every_token_limit_as_max_tokens() {
+        let sent = |model: &Model, endpoint, request: &str| {
+            let body = model.body(endpoint, request.as_bytes(), &[]).unwrap();
+            parse_untrusted::<Value>(&body).unwrap()["max_tokens"].as_u64()
+        };
+        let model = Model {
+            ollama: Some(OllamaPlace::Local),
+            ..vanished()
+        };
+        let newer = r#"{"max_completion_tokens":20}"#;
+
+        for (request, expected) in [
+            (newer, Some(20)),
+            (
+                r#"{"max_completion_tokens":20,"max_tokens":null}"#,
+                Some(20),
+            ),
+            (r#"{"max_completion_tokens":20,"max_tokens":99}"#, Some(20)),
+            (r#"{"max_completion_tokens":null,"max_tokens":9}"#, Some(9)),
+            ("{}", None),
+        ] {
+            assert_eq!(sent(&model, Endpoint::Chat, request), expected, "{request}");
+        }
+        let llama = r#"{"n_predict":7}"#;
+        assert_eq!(sent(&model, Endpoint::Completions, llama), Some(7));
+        // OpenAI's reasoning models refuse `max_tokens`.
+        assert_eq!(sent(&vanished(), Endpoint::Chat, newer), None);
+    }
+
+    #[test]
+    fn prompt_to_tokenise_reaches_only_a_server_that_reads_it() {
+        let request = br#"{"prompt":"a"}"#;
+        let vllm = Model {
+            is_llama_cpp: false,
+            ..vanished()
+        };
+        assert_eq!(
+            vllm.body(Endpoint::Tokenize, request, &[]).unwrap(),
+            br#"{"model":"own","prompt":"a"}"#
+        );
+
+        let refused = vanished().body(Endpoint::Tokenize, request, &[]);
+        assert!(refused.unwrap_err().message.contains("as `content`"));
     }
 
     #[test]

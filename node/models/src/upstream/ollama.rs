@@ -1,4 +1,4 @@
-//! Keeps Ollama from truncating prompts.
+//! Keeps Ollama from truncating prompts, and from ignoring a token limit.
 //!
 //! Other servers refuse a prompt that exceeds the context. Ollama drops the oldest messages, then
 //! the start of the last one, and answers with status 200. Its OpenAI and Anthropic routes can
@@ -10,10 +10,13 @@
 //!
 //! Source: `server/prompt.go` and `openai/openai.go` of github.com/ollama/ollama, commit fb30760996.
 
+use std::collections::BTreeMap;
+
 use mesh30k_agents_core::Endpoint;
 use mesh30k_api::work::FailRequest;
 use mesh30k_models_core::calls::{ChatPrompt, Head, Payload, Refusal, embedding_list};
 use mesh30k_types::json::parse_untrusted;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::http::error_message;
@@ -21,6 +24,8 @@ use super::{Call, Model, error_body};
 
 /// A request up to this size fits any usable context, so it is not checked.
 const UNCHECKED_BYTES_MAX: usize = 512;
+/// The only limit that Ollama reads in a completion. It ignores `max_completion_tokens`.
+pub(super) const LIMIT_FIELD: &str = "max_tokens";
 
 /// What Ollama has revealed about the prompt that the model would get.
 #[derive(PartialEq, Eq)]
@@ -155,6 +160,23 @@ impl Model {
             })?;
         Ok(answer)
     }
+}
+
+/// Returns the value for [`LIMIT_FIELD`]: the lowest limit on generated tokens in a request.
+pub(super) fn token_limit(
+    endpoint: Endpoint,
+    fields: &BTreeMap<String, Box<RawValue>>,
+) -> Option<u32> {
+    let names = endpoint.info().limit_fields;
+    if !names.contains(&LIMIT_FIELD) {
+        return None;
+    }
+
+    names
+        .iter()
+        .filter_map(|name| fields.get(*name)?.get().parse::<u32>().ok())
+        .filter(|limit| *limit > 0)
+        .min()
 }
 
 fn parse(body: &[u8]) -> Result<Value, FailRequest> {

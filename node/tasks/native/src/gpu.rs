@@ -343,7 +343,9 @@ mod tests {
         assert_eq!(offered(&[&RADEON, &RTX], hidden), "AMD GPU");
 
         let instance = [("proc/driver/nvidia/capabilities/gpu1/mig/gi3/access", "")];
-        assert_eq!(offered(&[&RTX, &instance], ""), "");
+        for setting in ["", "CUDA_VISIBLE_DEVICES=MIG-a"] {
+            assert_eq!(offered(&[&RTX, &instance], setting), "");
+        }
     }
 
     #[tokio::test]

@@ -492,6 +492,7 @@ mod tests {
         let passes =
             |endpoint: Endpoint, body: &str| check_request(endpoint, body.as_bytes()).is_ok();
         assert!(passes(Endpoint::Infill, r#"{"prompt":"a","n_predict":9}"#));
+        assert!(passes(Endpoint::Tokenize, r#"{"prompt":"a"}"#));
         assert!(passes(
             Endpoint::Completions,
             r#"{"prompt":["a"],"best_of":1}"#
