@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use flate2::read::GzDecoder;
 use mesh30k_home::config::running::data_home;
 use mesh30k_models::serving::Llama;
+use mesh30k_native::environment::own_glibc_minor;
 use serde::Deserialize;
 
 use super::download::Download;
@@ -82,8 +83,7 @@ fn top_folder() -> String {
 impl Release {
     /// Asks GitHub for the archive's address, size and checksum.
     pub(super) fn look_up() -> Result<Self> {
-        let name = archive_name(OS, ARCH)
-            .with_context(|| format!("llama.cpp has no release for {OS} on {ARCH}; {ADVICE}"))?;
+        let name = archive_name(OS, ARCH, own_glibc_minor())?;
         let url = variable(URL_VARIABLE).unwrap_or_else(|| format!("{RELEASES_URL}/{TAG}"));
         // GitHub limits the requests from each address.
         let site = Hub::anonymous(&url, format!("try again later, or {ADVICE}"))?;
@@ -114,16 +114,26 @@ impl Description {
     }
 }
 
-/// Returns the archive's name for a platform, as llama.cpp's release workflow names it.
-fn archive_name(os: &str, arch: &str) -> Option<String> {
-    let platform = match (os, arch) {
-        ("linux", "x86_64") => "ubuntu-x64",
-        ("linux", "aarch64") => "ubuntu-arm64",
-        ("macos", "x86_64") => "macos-x64",
-        ("macos", "aarch64") => "macos-arm64",
-        _ => return None,
+/// Returns the archive's name for a platform, as llama.cpp's release workflow names it. Fails if
+/// there is none that runs with glibc 2.`glibc_minor`.
+fn archive_name(os: &str, arch: &str, glibc_minor: Option<u8>) -> Result<String> {
+    // The workflow builds for x86-64 on Ubuntu 22.04, and for ARM64 on Ubuntu 24.04.
+    let (platform, needed_minor) = match (os, arch) {
+        ("linux", "x86_64") => ("ubuntu-x64", 34),
+        ("linux", "aarch64") => ("ubuntu-arm64", 38),
+        ("macos", "x86_64") => ("macos-x64", 0),
+        ("macos", "aarch64") => ("macos-arm64", 0),
+        _ => bail!("llama.cpp has no release for {os} on {arch}; {ADVICE}"),
     };
-    Some(format!("llama-{TAG}-bin-{platform}.tar.gz"))
+
+    if let Some(own_minor) = glibc_minor.filter(|minor| *minor < needed_minor) {
+        bail!(
+            "the release of llama.cpp needs glibc 2.{needed_minor}, but this machine has \
+             2.{own_minor}; build llama.cpp or install it from conda-forge, so that llama-server is \
+             in PATH, or use Ollama"
+        );
+    }
+    Ok(format!("llama-{TAG}-bin-{platform}.tar.gz"))
 }
 
 /// Unpacks a verified archive into `parent`, and returns the path of its server. A failure leaves
@@ -162,10 +172,15 @@ fn check_runs(folder: &Path) -> Result<()> {
         .with_context(|| format!("the release of llama.cpp cannot start here; {ADVICE}"))?;
 
     let stderr = String::from_utf8_lossy(&output.stderr);
+    // The user cannot install a newer version of a system library, only a missing one.
+    let remedy = if stderr.contains("cannot open shared object file") {
+        "install the library that it lacks, or "
+    } else {
+        ""
+    };
     ensure!(
         output.status.success(),
-        "the release of llama.cpp does not run here ({}): {}; install the library that it lacks, \
-         or {ADVICE}",
+        "the release of llama.cpp does not run here ({}): {}; {remedy}{ADVICE}",
         output.status,
         stderr.lines().next().unwrap_or("it printed nothing")
     );
@@ -198,6 +213,25 @@ mod tests {
     }
 
     #[test]
+    fn archive_for_a_newer_glibc_is_not_offered() {
+        let debian_12 = Some(36);
+        let refusal = archive_name("linux", "aarch64", debian_12).unwrap_err();
+        assert!(refusal.to_string().contains("needs glibc 2.38"));
+        archive_name("linux", "x86_64", Some(31)).unwrap_err();
+
+        for (arch, glibc_minor, platform) in [
+            ("x86_64", debian_12, "x64"),
+            ("aarch64", Some(38), "arm64"),
+            ("aarch64", None, "arm64"),
+        ] {
+            assert_eq!(
+                archive_name("linux", arch, glibc_minor).unwrap(),
+                format!("llama-{TAG}-bin-ubuntu-{platform}.tar.gz")
+            );
+        }
+    }
+
+    #[test]
     fn server_that_does_not_run_is_not_installed() {
         let home = tempfile::tempdir().unwrap();
         let archive = home.path().join("archive");
@@ -214,6 +248,7 @@ mod tests {
         let parent = home.path().join(FOLDER);
         let error = unpack(&archive, &parent).unwrap_err().to_string();
         assert!(error.contains("the release of llama.cpp"), "{error}");
+        assert!(!error.contains("the library"), "{error}");
         assert_eq!(fs::read_dir(parent).unwrap().count(), 0);
     }
 }

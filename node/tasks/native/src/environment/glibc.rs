@@ -8,14 +8,18 @@ use mesh30k_types::failure::Failure;
 
 const SYMBOL_VERSION: &[u8] = b"\0GLIBC_2.";
 
-/// The minor version of this machine's glibc, or `None` if the library is in none of the usual
-/// places. The loader then reports any mismatch.
 static OWN_MINOR: LazyLock<Option<u8>> = LazyLock::new(|| {
     let debian = format!("/lib/{ARCH}-linux-gnu/libc.so.6");
     [debian.as_str(), "/lib64/libc.so.6", "/usr/lib/libc.so.6"]
         .into_iter()
         .find_map(|path| glibc_minor(&fs::read(path).ok()?))
 });
+
+/// Returns the minor version of this machine's glibc, or `None` if the library is in none of the
+/// usual places. The loader then reports any mismatch.
+pub fn own_glibc_minor() -> Option<u8> {
+    *OWN_MINOR
+}
 
 /// Returns the highest N among the symbol versions `GLIBC_2.N` of an ELF file, or `None` for any
 /// other content.
@@ -34,7 +38,7 @@ pub fn glibc_minor(content: &[u8]) -> Option<u8> {
 
 /// Declines code that needs glibc 2.`needed` if this machine's is older.
 pub(super) fn check(needed: u8) -> Result<(), Failure> {
-    match *OWN_MINOR {
+    match own_glibc_minor() {
         Some(own) if own < needed => Err(Failure::declined(format!(
             "the environment has compiled code that needs glibc 2.{needed}, but this machine has \
              2.{own}; use a newer host, or --image"

@@ -49,7 +49,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use self::cache::Cache;
 pub use self::cache::{CacheLease, Caches, Prefix};
-pub use self::glibc::glibc_minor;
+pub use self::glibc::{glibc_minor, own_glibc_minor};
 pub use self::local::LocalTools;
 pub use self::lock::{Changes, CondaPackage, Lock, LockError, PipLock, PythonVersion, Wheel};
 pub use self::manifest::Manifest;
