@@ -2,7 +2,8 @@
 //!
 //! - [`read`], [`read_from`] and [`decode`] turn a file that a person saved into a string. Every
 //!   read has a limit. The encoding is UTF-8, or UTF-16 if a byte order mark says so.
-//! - [`nearest`] finds the valid name that a misspelt one stands for.
+//! - [`nearest`] finds the valid name that a misspelt one stands for. [`with_nearest`] adds it
+//!   to an error from serde.
 //! - [`CommandLine`] is a command that we suggest. Pasted into a shell, it passes each value as one
 //!   word, and runs none of them.
 //!
@@ -23,4 +24,4 @@ mod spelling;
 
 pub use self::command_line::CommandLine;
 pub use self::read::{NotText, ReadError, decode, read, read_from};
-pub use self::spelling::nearest;
+pub use self::spelling::{nearest, with_nearest};

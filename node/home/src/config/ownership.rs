@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use mesh30k_platform::files::{Access, AtomicFile};
+use mesh30k_text::CommandLine;
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
@@ -20,7 +21,8 @@ pub enum OwnershipError {
     #[error(
         "{dir} belongs to the user with id {uid}, who could not use files that root writes there, \
          so nothing was changed; run this command as that user. If root should own it, run \
-         `chown -R root {dir}`"
+         `{}`",
+        CommandLine::new("chown -R root").path(dir)
     )]
     OtherUser { dir: PathBuf, uid: u32 },
     #[error(

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_p2p::Keypair;
 use mesh30k_platform::files::Access;
+use mesh30k_text::CommandLine;
 use zeroize::Zeroizing;
 
 use super::host_keys::HostKeys;
@@ -37,8 +38,9 @@ pub enum IdentityError {
     Missing { path: PathBuf },
     /// Other users can access the key files.
     #[error(
-        "key files are open to other users; run `chmod -R go= {dir}`, or set \
-         node.group_readable_keys = true if only their group has access, as with mounted secrets"
+        "key files are open to other users; run `{}`, or set \
+         node.group_readable_keys = true if only their group has access, as with mounted secrets",
+        CommandLine::new("chmod -R go=").path(dir)
     )]
     Exposed { dir: PathBuf },
     /// The file is not the node's account key file.

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use mesh30k_text::CommandLine;
+
 use super::reference::KeyKind;
 
 /// An error in creating, finding, reading or unlocking a key.
@@ -43,7 +45,10 @@ pub enum KeystoreError {
     #[error("key file {path} is damaged or not a mesh30k key ({reason}); restore it from a backup")]
     Damaged { path: PathBuf, reason: String },
     /// Other users can read or write the file.
-    #[error("key file {path} can be read by others (mode {mode:03o}); run: chmod 600 {path}")]
+    #[error(
+        "key file {path} can be read by others (mode {mode:03o}); run: {}",
+        CommandLine::new("chmod 600").path(path)
+    )]
     Exposed { path: PathBuf, mode: u32 },
     /// The passphrase is missing or invalid.
     #[error("passphrase: {reason}")]
