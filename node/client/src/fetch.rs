@@ -20,7 +20,9 @@ const PROXY_VARIABLES: [&str; 6] = [
 
 /// Downloads a small text file.
 pub fn fetch_text(url: &str, bytes_max: u64) -> Result<String> {
-    Ok(String::from_utf8_lossy(&fetch(url, bytes_max, TEXT_TIMEOUT)?).into_owned())
+    let bytes = fetch(url, bytes_max, TEXT_TIMEOUT)?;
+    let text = mesh30k_text::decode(&bytes).with_context(|| format!("{url} is not text"))?;
+    Ok(text.into_owned())
 }
 
 /// Downloads a file. An HTTPS URL is never redirected to plain HTTP.

@@ -62,6 +62,9 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 pub fn read(path: &Path, bytes_max: u64) -> Result<String, ReadError> {
     let name = path.display().to_string();
     match File::open(path) {
+        Ok(file) if file.metadata().is_ok_and(|it| it.len() > bytes_max) => {
+            Err(ReadError::TooLarge { name, bytes_max })
+        }
         Ok(file) => read_from(file, &name, bytes_max),
         Err(cause) => Err(ReadError::Io { name, cause }),
     }

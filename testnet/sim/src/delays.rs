@@ -2,7 +2,8 @@
 //! mesh30k's own format.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use flate2::read::GzDecoder;
 use mesh30k_emulator::{
     DelaySeries, Replay, ReplaySource, generate_from_mean, generate_from_quantiles,
 };
+use mesh30k_text::{ReadError, read_from};
 use thiserror::Error;
 
 use crate::config::SimError;
@@ -23,17 +25,9 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// An error in a delay file.
 #[derive(Debug, Error)]
 pub enum DelayFileError {
-    /// The file cannot be read.
-    #[error("cannot read {path}")]
-    Read {
-        path: PathBuf,
-        /// The underlying I/O error.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The file exceeds the size limit.
-    #[error("{path}: uncompressed size exceeds {} MiB", MAX_BYTES >> 20)]
-    TooLarge { path: PathBuf },
+    /// The file cannot be read, is too large, or is not text.
+    #[error(transparent)]
+    Read(#[from] ReadError),
     /// The header line matches no known format.
     #[error(
         "{path}: unrecognised header line; supported formats are latency-seattle \
@@ -99,37 +93,19 @@ fn read(path: &Path) -> Result<Vec<DelaySeries>, DelayFileError> {
     }
 }
 
-fn text_of(path: &Path) -> Result<String, DelayFileError> {
-    let refuse = |source| DelayFileError::Read {
-        path: path.to_owned(),
-        source,
+fn text_of(path: &Path) -> Result<String, ReadError> {
+    let name = path.display().to_string();
+    let failed = |cause| ReadError::Io {
+        name: name.clone(),
+        cause,
     };
-    let bytes = std::fs::read(path).map_err(refuse)?;
+    let mut file = BufReader::new(File::open(path).map_err(failed)?);
 
-    let mut text = String::new();
-    let read = if bytes.starts_with(&GZIP_MAGIC) {
-        GzDecoder::new(bytes.as_slice())
-            .take(MAX_BYTES + 1)
-            .read_to_string(&mut text)
+    if file.fill_buf().map_err(failed)?.starts_with(&GZIP_MAGIC) {
+        read_from(GzDecoder::new(file), &name, MAX_BYTES)
     } else {
-        bytes
-            .as_slice()
-            .take(MAX_BYTES + 1)
-            .read_to_string(&mut text)
-    };
-
-    let length = read.map_err(refuse)? as u64;
-    if length > MAX_BYTES {
-        return Err(DelayFileError::TooLarge {
-            path: path.to_owned(),
-        });
+        read_from(file, &name, MAX_BYTES)
     }
-
-    // Strip the byte order mark that Windows tools add.
-    Ok(text
-        .strip_prefix('\u{feff}')
-        .map(str::to_owned)
-        .unwrap_or(text))
 }
 
 /// The path and contents of a delay file.

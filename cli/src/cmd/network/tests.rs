@@ -231,7 +231,12 @@ fn parses_unknown_keys_and_crlf_but_rejects_newer_formats() {
     }
     let text = format!("\u{feff}{}", later.to_json().replace('\n', "\r\n"));
     assert!(text.contains("motto"));
-    NetworkFile::parse(&text).unwrap().verify(START).unwrap();
+    let saved = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&saved, text).unwrap();
+    NetworkFile::read(saved.path())
+        .unwrap()
+        .verify(START)
+        .unwrap();
     assert!(matches!(
         NetworkFile::parse(r#"{"format": 2}"#),
         Err(NetworkFileError::Format { found: 2, .. })

@@ -30,16 +30,9 @@ impl fmt::Display for Origin {
 /// An invalid or unreadable configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    /// The file cannot be read.
-    #[error("cannot read configuration file {path}")]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
-    /// The file exceeds the size limit.
-    #[error("configuration file {path} is larger than {limit} bytes")]
-    TooLarge { path: PathBuf, limit: u64 },
+    /// The file cannot be read, is too large, or is not text.
+    #[error(transparent)]
+    Read(#[from] mesh30k_text::ReadError),
     /// The file is not valid TOML.
     #[error("configuration file {path} is not valid TOML: {message}")]
     Syntax { path: PathBuf, message: String },

@@ -2,8 +2,7 @@
 //! precedence.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read as _;
+use std::env;
 use std::path::{Path, PathBuf};
 
 use super::datadir::GENESIS_FILE;
@@ -11,8 +10,6 @@ use super::error::{ConfigError, Origin};
 use super::schema::{self, Value};
 use super::settings::{Config, NodeSettings, SECTIONS, keys};
 
-/// Maximum size of a configuration file, in bytes.
-const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Prefix of configuration environment variables. The section name follows it.
 const PREFIX: &str = "MESH30K_";
 
@@ -25,6 +22,9 @@ pub struct Layers {
 }
 
 impl Layers {
+    /// Maximum size of a configuration file.
+    pub const FILE_BYTES_MAX: u64 = 1 << 20;
+
     /// Creates a builder with only the defaults.
     pub fn new() -> Self {
         Self::default()
@@ -36,23 +36,7 @@ impl Layers {
     /// [`ConfigError`] if the file cannot be read, is not valid TOML, or contains an unknown key or
     /// an invalid value.
     pub fn file(self, path: &Path) -> Result<Self, ConfigError> {
-        let read = |source| ConfigError::Read {
-            path: path.to_owned(),
-            source,
-        };
-        let mut text = String::new();
-        let file = File::open(path).map_err(read)?;
-        let length = file
-            .take(MAX_FILE_BYTES + 1)
-            .read_to_string(&mut text)
-            .map_err(read)?;
-        if length as u64 > MAX_FILE_BYTES {
-            return Err(ConfigError::TooLarge {
-                path: path.to_owned(),
-                limit: MAX_FILE_BYTES,
-            });
-        }
-        self.text(path, &text)
+        self.text(path, &mesh30k_text::read(path, Self::FILE_BYTES_MAX)?)
     }
 
     /// Adds the contents of a configuration file. The file at `path` need not exist. Relative paths
@@ -150,7 +134,8 @@ impl Layers {
     /// Builds the configuration.
     ///
     /// # Errors
-    /// [`ConfigError::Refused`] if the two disk thresholds contradict each other.
+    /// [`ConfigError::Refused`] if the two disk thresholds contradict each other, or a path is
+    /// ambiguous.
     /// [`ConfigError::Assembly`] if the schema does not match the settings structs; a test guards
     /// against this.
     pub fn finish(self) -> Result<Config, ConfigError> {
@@ -174,43 +159,79 @@ impl Layers {
             message: error.to_string(),
         })?;
         self.check_disk(&config.node)?;
-        self.resolve_paths(&mut config);
+        self.resolve_paths(&mut config)?;
         Ok(config)
     }
 
-    /// Makes the paths from the configuration file, and the default paths, relative to that file's
-    /// directory. A node then follows its directory when the directory is moved or copied.
-    fn resolve_paths(&self, config: &mut Config) {
-        let Some(dir) = &self.dir else { return };
-        let is_from_file = |name: &str| matches!(self.origin(name), Origin::File(_));
-
+    /// Resolves every setting that holds a path, and fills in the default paths.
+    fn resolve_paths(&self, config: &mut Config) -> Result<(), ConfigError> {
+        let dir = self.dir.as_ref();
         for (name, path, default) in [
-            ("node.data_dir", &mut config.node.data_dir, dir.clone()),
+            ("node.data_dir", &mut config.node.data_dir, dir.cloned()),
             (
                 "network.genesis",
                 &mut config.network.genesis,
-                dir.join(GENESIS_FILE),
+                dir.map(|dir| dir.join(GENESIS_FILE)),
             ),
         ] {
-            if path.as_os_str().is_empty() {
-                *path = default;
-            } else if is_from_file(name) {
-                *path = dir.join(&*path);
-            }
+            *path = if path.as_os_str().is_empty() {
+                default.unwrap_or_default()
+            } else {
+                self.resolve(name, &path.to_string_lossy())?
+            };
         }
 
         let carbon = &mut config.carbon;
-        for (name, path) in [
+        let of_carbon = [
             ("carbon.key_file", &mut carbon.key_file),
             ("carbon.source", &mut carbon.source),
             ("carbon.forecast_source", &mut carbon.forecast_source),
             ("carbon.ca_file", &mut carbon.ca_file),
             ("carbon.disaster_source", &mut carbon.disaster_source),
-        ] {
-            if is_from_file(name) && !path.is_empty() && !path.contains("://") {
-                *path = dir.join(&*path).display().to_string();
+        ];
+        let of_jobs = config
+            .native
+            .paths
+            .iter_mut()
+            .map(|it| ("native.paths", it));
+        for (name, path) in of_carbon.into_iter().chain(of_jobs) {
+            if !path.is_empty() && !path.contains("://") {
+                *path = self.resolve(name, path)?.display().to_string();
             }
         }
+        Ok(())
+    }
+
+    /// Expands a leading `~` to the home directory. Makes any other path from the configuration
+    /// file relative to that file's directory, so that a node follows its directory when the
+    /// directory is moved or copied.
+    fn resolve(&self, name: &str, written: &str) -> Result<PathBuf, ConfigError> {
+        let origin = self.origin(name);
+        let literal = match (&origin, &self.dir) {
+            (Origin::File(_), Some(dir)) => dir.join(written),
+            _ => PathBuf::from(written),
+        };
+        if !written.starts_with(['~', '$']) {
+            return Ok(literal);
+        }
+
+        let reason = match (Path::new(written).strip_prefix("~"), env::home_dir()) {
+            // The directory may hold the node's keys and ledger, which must not be left behind.
+            _ if literal.exists() => format!(
+                "it is ambiguous, because {} exists; write ./{written} for that, or an absolute \
+                 path",
+                literal.display()
+            ),
+            (Ok(rest), Some(home)) => return Ok(home.join(rest).components().collect()),
+            (Ok(_), None) => "the home directory is unknown; write an absolute path".to_owned(),
+            (Err(_), _) => "only ~/ is expanded; write that, or an absolute path".to_owned(),
+        };
+        Err(ConfigError::Refused {
+            origin,
+            key: name.to_owned(),
+            value: written.to_owned(),
+            reason,
+        })
     }
 
     /// Checks that the disk threshold for resuming writes is above the read-only threshold.

@@ -40,7 +40,7 @@ pub use listen::{ListenError, bind};
 pub use network_file::{
     BootstrapNode, NetworkDescription, NetworkFile, NetworkFileError, checkpoint_of,
 };
-pub use open::GenesisFileError;
+pub use open::{GENESIS_BYTES_MAX, GenesisFileError};
 pub use pools::INITIAL_POOLS;
 pub use schema::Value;
 pub use settings::{

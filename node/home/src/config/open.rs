@@ -7,6 +7,9 @@ use mesh30k_ledger::genesis::Genesis;
 
 use super::Config;
 
+/// Maximum size of a genesis file.
+pub const GENESIS_BYTES_MAX: u64 = 256 << 20;
+
 /// The genesis file is missing, unreadable or invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot load the genesis file {path}")]
@@ -21,8 +24,8 @@ impl Config {
     pub fn genesis(&self) -> Result<Genesis, GenesisFileError> {
         let path = &self.network.genesis;
         let read = || {
-            let text = std::fs::read_to_string(path)?;
-            serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(io::Error::from)
+            let text = mesh30k_text::read(path, GENESIS_BYTES_MAX)?;
+            serde_json::from_str(&text).map_err(io::Error::from)
         };
         read().map_err(|source| GenesisFileError {
             path: path.clone(),

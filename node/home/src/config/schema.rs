@@ -216,7 +216,7 @@ impl Key {
             }
             Kind::Url if !text.is_empty() && !is_base_url(text) => Err(unexpected()),
             Kind::Requesters if !is_requester(text) => Err(unexpected()),
-            Kind::Paths if !text.starts_with('/') => Err(unexpected()),
+            Kind::Paths if !text.starts_with('/') && !text.starts_with("~/") => Err(unexpected()),
             Kind::Zone if text.is_empty() => Ok(()),
             Kind::Zone | Kind::Zones => text.parse::<Zone>().map(drop).map_err(InvalidText::from),
             Kind::Checkpoint if !text.is_empty() => text

@@ -176,7 +176,7 @@ fn syntax_error_names_line() {
     );
     assert!(matches!(
         Layers::new().file(Path::new("/nowhere/x.toml")),
-        Err(ConfigError::Read { .. })
+        Err(ConfigError::Read(_))
     ));
 }
 
@@ -317,6 +317,49 @@ fn port_in_use_error_names_port() {
         address.port()
     );
     assert!(error.to_string().starts_with(&expected), "{error}");
+}
+
+#[test]
+fn tilde_is_the_home_directory() {
+    let home = std::env::home_dir().unwrap();
+    let file = "node.data_dir = '~/mesh'\nnative.paths = ['~/data', '/opt']";
+    let layers = Layers::new().text(Path::new("node.toml"), file).unwrap();
+    let layers = layers.flag("--set", "carbon.key_file", "~/key").unwrap();
+    let config = layers.finish().unwrap();
+    assert_eq!(config.node.data_dir, home.join("mesh"));
+    assert_eq!(Path::new(&config.carbon.key_file), home.join("key"));
+    assert_eq!(Path::new(&config.native.paths[0]), home.join("data"));
+    assert_eq!(config.native.paths[1], "/opt");
+
+    for path in ["~ana/mesh", "$HOME/mesh"] {
+        let message = refusal(&format!("node.data_dir = '{path}'"));
+        assert!(message.contains("only ~/ is expanded"), "{message}");
+    }
+}
+
+#[test]
+fn data_in_a_directory_named_tilde_is_not_left_behind() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir_all(dir.path().join("~/mesh")).unwrap();
+    let data_dir = |path: &str| {
+        let text = format!("node.data_dir = '{path}'");
+        let layers = Layers::new().text(&dir.path().join("node.toml"), &text);
+        layers?.finish().map(|config| config.node.data_dir)
+    };
+    let message = data_dir("~/mesh").unwrap_err().to_string();
+    assert!(message.contains("write ./~/mesh"), "{message}");
+    assert_eq!(data_dir("./~/mesh").unwrap(), dir.path().join("~/mesh"));
+}
+
+#[test]
+fn endless_genesis_is_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(1 << 40).unwrap();
+    let mut config = from("").unwrap();
+    config.network.genesis = file.path().to_owned();
+    let error = config.genesis().unwrap_err();
+    let cause = std::error::Error::source(&error).unwrap().to_string();
+    assert!(cause.ends_with("the limit of 256 MiB"), "{cause}");
 }
 
 #[test]

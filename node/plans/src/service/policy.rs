@@ -13,6 +13,7 @@ use crate::error::PlanError;
 
 /// The policy's file, in the data directory.
 pub(super) const POLICY_FILE: &str = "plans/policy.toml";
+const POLICY_BYTES_MAX: u64 = 1 << 20;
 
 /// The content of [`POLICY_FILE`]. The default denies nothing and approves nothing.
 #[derive(Debug, Default, Deserialize)]
@@ -37,7 +38,7 @@ impl Policy {
     /// deny something.
     pub(super) fn load(data_dir: &Path) -> Result<Self, PlanError> {
         let path = data_dir.join(POLICY_FILE);
-        let policy = match std::fs::read_to_string(&path) {
+        let policy = match mesh30k_text::read(&path, POLICY_BYTES_MAX) {
             Ok(text) => toml::from_str(&text).map_err(|error| error.to_string()),
             Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {
                 Ok(Self::default())

@@ -19,8 +19,8 @@ pub(crate) const KEY_VARIABLE: &str = "MESH30K_ELECTRICITY_MAPS_KEY";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages explain the variants")]
 pub enum FeedError {
-    #[error("cannot read {path}: {reason}")]
-    File { path: String, reason: String },
+    #[error("{0}")]
+    Read(String),
     #[error(
         "the API key is missing, unreadable or not one word; check carbon.key_file or \
          {KEY_VARIABLE}"
@@ -34,8 +34,6 @@ pub enum FeedError {
     Timeout(SpanMs),
     #[error("the server answered with HTTP status {0}; {advice}", advice = advice(*.0))]
     Status(u16),
-    #[error("the document is larger than {MAX_DOCUMENT_BYTES} bytes")]
-    TooLarge,
     #[error("the document is malformed: {0}")]
     Format(String),
     #[error(
@@ -68,10 +66,8 @@ const fn advice(status: u16) -> &'static str {
     }
 }
 
-/// Parses a JSON document, which may start with a byte order mark.
 pub(crate) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FeedError> {
-    serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))
-        .map_err(|error| FeedError::Format(short(&error.to_string())))
+    serde_json::from_slice(bytes).map_err(|error| FeedError::Format(short(&error.to_string())))
 }
 
 /// Returns `at`, unless it is further in the future than clock skew explains.

@@ -321,7 +321,7 @@ impl<T> Poller<T> {
         let polled = self
             .source
             .fetch()
-            .and_then(|bytes| (self.parse)(&bytes, wall()));
+            .and_then(|text| (self.parse)(text.as_bytes(), wall()));
 
         let now = wall();
         let label = [self.name.as_str()];

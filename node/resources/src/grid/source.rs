@@ -1,12 +1,12 @@
 //! Reads a feed's document from a file or over HTTP(S).
 
-use std::fs::File;
-use std::io::{self, Read};
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use mesh30k_home::config::CarbonSettings;
 use mesh30k_ledger::types::{SpanMs, Zone};
+use mesh30k_text::ReadError;
 use ureq::http::Uri;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use url::Url;
@@ -91,7 +91,7 @@ impl Source {
     }
 
     /// Reads the document. Blocks for up to the timeout.
-    pub(crate) fn fetch(&self) -> Result<Vec<u8>, FeedError> {
+    pub(crate) fn fetch(&self) -> Result<String, FeedError> {
         if !self.location.contains("://") {
             return read_file(&self.location);
         }
@@ -137,8 +137,13 @@ impl Source {
         if !response.status().is_success() {
             return Err(FeedError::Status(response.status().as_u16()));
         }
-        read_bounded(response.into_body().into_reader(), |error| {
-            failed(error.into())
+
+        let body = response.into_body().into_reader();
+        mesh30k_text::read_from(body, "the document", MAX_DOCUMENT_BYTES).map_err(|error| {
+            match error {
+                ReadError::Io { cause, .. } => failed(cause.into()),
+                error => FeedError::Read(error.to_string()),
+            }
         })
     }
 
@@ -147,9 +152,7 @@ impl Source {
             None => return Ok(None),
             Some("") => std::env::var(KEY_VARIABLE).unwrap_or_default(),
             // The error omits the path, in case the setting holds the key itself.
-            Some(path) => {
-                String::from_utf8(read_file(path).map_err(|_| FeedError::Key)?).unwrap_or_default()
-            }
+            Some(path) => read_file(path).map_err(|_| FeedError::Key)?,
         };
         match key.trim() {
             "" if !self.is_key_required => Ok(None),
@@ -173,31 +176,14 @@ impl Source {
             }
         };
         Ok(RootCerts::new_with_certs(
-            &parse_pem(&pem).map_while(certificate).collect::<Vec<_>>(),
+            &parse_pem(pem.as_bytes())
+                .map_while(certificate)
+                .collect::<Vec<_>>(),
         ))
     }
 }
 
-fn read_file(path: &str) -> Result<Vec<u8>, FeedError> {
-    let failed = |error: io::Error| FeedError::File {
-        path: path.to_owned(),
-        reason: error.to_string(),
-    };
-    read_bounded(File::open(path).map_err(failed)?, failed)
-}
-
-fn read_bounded(
-    reader: impl Read,
-    failed: impl Fn(io::Error) -> FeedError,
-) -> Result<Vec<u8>, FeedError> {
-    let mut bytes = Vec::new();
-    reader
-        .take(MAX_DOCUMENT_BYTES + 1)
-        .read_to_end(&mut bytes)
-        .map_err(failed)?;
-    if bytes.len() as u64 > MAX_DOCUMENT_BYTES {
-        Err(FeedError::TooLarge)
-    } else {
-        Ok(bytes)
-    }
+fn read_file(path: &str) -> Result<String, FeedError> {
+    mesh30k_text::read(Path::new(path), MAX_DOCUMENT_BYTES)
+        .map_err(|error| FeedError::Read(error.to_string()))
 }

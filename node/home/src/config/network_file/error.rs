@@ -1,7 +1,5 @@
 //! Errors from reading and verifying a network file.
 
-use std::path::PathBuf;
-
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::state_receipt::StateReceiptError;
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
@@ -13,12 +11,8 @@ use mesh30k_ledger::types::{Hash, Height, TimeMs};
     reason = "each variant's error message explains its fields"
 )]
 pub enum NetworkFileError {
-    #[error("cannot read network file {path}")]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    #[error(transparent)]
+    Read(#[from] mesh30k_text::ReadError),
     #[error("the network file exceeds the limit of {limit} {what}")]
     TooMany { what: &'static str, limit: usize },
     #[error("this is not a valid network file ({0}); fetch it again from the network's operators")]

@@ -12,8 +12,6 @@ mod description;
 mod error;
 mod renewal;
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 use mesh30k_ledger::genesis::Genesis;
@@ -89,14 +87,7 @@ impl NetworkFile {
     /// # Errors
     /// Fails if the file cannot be read, or as for [`Self::parse`].
     pub fn read(path: &Path) -> Result<Self, NetworkFileError> {
-        let mut text = String::new();
-        let read = File::open(path)
-            .and_then(|file| file.take(Self::BYTES_MAX + 1).read_to_string(&mut text));
-        read.map_err(|source| NetworkFileError::Read {
-            path: path.to_owned(),
-            source,
-        })?;
-        Self::parse(&text)
+        Self::parse(&mesh30k_text::read(path, Self::BYTES_MAX)?)
     }
 
     /// Parses a file's contents without verifying them.
@@ -106,8 +97,6 @@ impl NetworkFile {
     /// genesis.
     pub fn parse(text: &str) -> Result<Self, NetworkFileError> {
         at_most("bytes", text.len(), Self::BYTES_MAX as usize)?;
-        // Strip the byte order mark that Windows editors add.
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         match serde_json::from_str(text)? {
             AnyFormat { format: FORMAT } => Self::open(serde_json::from_str(text)?),
             AnyFormat { format } => Err(NetworkFileError::Format {

@@ -1,8 +1,9 @@
 //! Passphrases, read from a file or an environment variable.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 
 use zeroize::Zeroizing;
@@ -14,6 +15,8 @@ use super::KeystoreError;
 pub const PASSPHRASE_VARIABLE: &str = "MESH30K_PASSPHRASE";
 /// Maximum length of a passphrase, in bytes.
 const MAX_BYTES: usize = 1_024;
+/// How much of a passphrase file is read. The longest first line fits, also in UTF-16.
+const FILE_START_BYTES: usize = 4 * MAX_BYTES;
 
 /// A passphrase. It is zeroised on drop and never printed.
 pub struct Passphrase(Zeroizing<String>);
@@ -37,25 +40,23 @@ impl Passphrase {
     /// # Errors
     /// Returns [`KeystoreError::Io`] or [`KeystoreError::Passphrase`].
     pub fn from_file(path: &Path) -> Result<Self, KeystoreError> {
-        let io = |source| KeystoreError::Io {
+        let failed = |source| KeystoreError::Io {
             action: "reading passphrase file",
             path: path.to_owned(),
             source,
         };
 
-        let mut text = Zeroizing::new(String::with_capacity(2 * MAX_BYTES));
-        let file = File::open(path).map_err(io)?;
-        file.take(2 * MAX_BYTES as u64)
-            .read_to_string(&mut text)
-            .map_err(io)?;
+        // The buffer never grows, so no copy of the secret is freed without being zeroised.
+        let mut bytes = Zeroizing::new(Vec::with_capacity(2 * FILE_START_BYTES));
+        File::open(path)
+            .and_then(|file| file.take(FILE_START_BYTES as u64).read_to_end(&mut bytes))
+            .map_err(failed)?;
 
-        // Strip the byte order mark that Windows editors add.
-        Self::new(
-            text.trim_start_matches('\u{feff}')
-                .lines()
-                .next()
-                .unwrap_or_default(),
-        )
+        let text = mesh30k_text::decode(&bytes)
+            .map(Cow::into_owned)
+            .map(Zeroizing::new)
+            .map_err(|error| failed(io::Error::new(ErrorKind::InvalidData, error)))?;
+        Self::new(text.lines().next().unwrap_or_default())
     }
 
     /// Returns the passphrase from `file` if given, otherwise from `variable`, otherwise `None`.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
-use std::io::{ErrorKind, Read as _};
+use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -385,10 +385,8 @@ impl Keystore {
             });
         }
 
-        let mut text = String::new();
-        file.take(MAX_FILE_BYTES)
-            .read_to_string(&mut text)
-            .map_err(io)?;
+        let text = mesh30k_text::read_from(file, "the file", MAX_FILE_BYTES)
+            .map_err(|error| io(error.into()))?;
         let damaged = |reason| KeystoreError::Damaged {
             path: path.to_owned(),
             reason,

@@ -268,6 +268,11 @@ fn passphrase_file_takes_precedence_over_variable() {
         Passphrase::from_file(&file).unwrap().as_bytes(),
         b"from Windows"
     );
+    fs::write(&file, b"\xff\xfe\xe9\0 \0\r\0\n\0").unwrap();
+    assert_eq!(
+        Passphrase::from_file(&file).unwrap().as_bytes(),
+        "é ".as_bytes()
+    );
     let found = Passphrase::find(None, Some("from variable".to_owned()))
         .unwrap()
         .unwrap();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::diagnostic::{clip, is_invisible, suggest};
+use super::diagnostic::{clip, is_invisible, suggest, unmarked};
 use super::tree::{Field, Span, UNITS, Word};
 use crate::api::Diagnostic;
 
@@ -39,7 +39,7 @@ impl<'a> Cursor<'a> {
             nesting: 0,
             comments: Vec::new(),
         };
-        cursor.advance(source.len() - source.trim_start_matches('\u{feff}').len());
+        cursor.advance(source.len() - unmarked(source).len());
         cursor
     }
 

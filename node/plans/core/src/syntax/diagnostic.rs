@@ -1,5 +1,7 @@
 //! Creating and rendering diagnostics.
 
+use std::borrow::Cow;
+
 use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
 use mesh30k_ledger::types::is_unprintable;
 
@@ -139,11 +141,16 @@ fn similarity(wrong: &str, name: &str) -> f64 {
     strsim::normalized_damerau_levenshtein(wrong, &name)
 }
 
-fn last_line(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}')
-        .rsplit('\n')
-        .next()
-        .unwrap_or_default()
+/// Returns a source without the byte order mark that a client of the API may have left in it.
+pub(super) fn unmarked(source: &str) -> Cow<'_, str> {
+    mesh30k_text::decode(source.as_bytes()).unwrap_or(Cow::Borrowed(source))
+}
+
+fn last_line(text: &str) -> Cow<'_, str> {
+    match text.rsplit_once('\n') {
+        Some((_, last)) => Cow::Borrowed(last),
+        None => unmarked(text),
+    }
 }
 
 fn printable(text: &str, chars_max: usize) -> String {

@@ -44,11 +44,7 @@ impl Plan {
             Err(Span::default()
                 .error(message)
                 .help("move the data to a file, and read it with file(\"NAME\")"))
-        } else if source
-            .trim_start_matches('\u{feff}')
-            .trim_start()
-            .starts_with('{')
-        {
+        } else if diagnostic::unmarked(source).trim_start().starts_with('{') {
             Cursor::new(source, true).json_plan()
         } else {
             Cursor::new(source, false).plan()

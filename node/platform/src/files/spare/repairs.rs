@@ -6,6 +6,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+use mesh30k_text::decode;
 use serde::de::IgnoredAny;
 
 use super::{
@@ -208,9 +209,24 @@ fn is_damaged(kind: Kind, found: Option<&[u8]>, saved: &[u8]) -> bool {
         (Kind::OptionalJson, None) => false,
         (Kind::Json | Kind::OptionalJson, Some(found)) => !is_well_formed(kind, found),
         (Kind::Edited { may_be_deleted }, None | Some([])) => !may_be_deleted,
-        (Kind::Edited { .. }, Some(found)) => saved
-            .strip_prefix(found)
-            .is_some_and(|cut| !found.ends_with(b"\n") && !cut.starts_with(b"\n")),
+        (Kind::Edited { .. }, Some(found)) => is_cut_within_line(found, saved),
+    }
+}
+
+fn is_cut_within_line(found: &[u8], saved: &[u8]) -> bool {
+    if !saved.starts_with(found) {
+        return false;
+    }
+
+    match (decode(found), decode(saved)) {
+        (Ok(found), Ok(saved)) => {
+            let cut = saved.get(found.len()..).unwrap_or_default();
+            !found.ends_with('\n') && !cut.starts_with(['\r', '\n'])
+        }
+        // The cut went through a character.
+        (Err(_), Ok(_)) => true,
+        // The node cannot use the copy.
+        (_, Err(_)) => false,
     }
 }
 
@@ -220,8 +236,7 @@ fn is_well_formed(kind: Kind, bytes: &[u8]) -> bool {
             bytes.trim_ascii().len() == 64 && bytes.trim_ascii().iter().all(u8::is_ascii_hexdigit)
         }
         Kind::Json | Kind::OptionalJson => {
-            let unmarked = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-            serde_json::from_slice::<IgnoredAny>(unmarked).is_ok()
+            decode(bytes).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(&text).is_ok())
         }
         Kind::Exact | Kind::Edited { .. } => true,
     }

@@ -80,6 +80,29 @@ fn possible_edit_is_reported_but_kept() {
 }
 
 #[test]
+fn edit_on_windows_is_no_damage() {
+    let utf16 = |text: &str| -> Vec<u8> {
+        let units = [0xfeff].into_iter().chain(text.encode_utf16());
+        units.flat_map(u16::to_le_bytes).collect()
+    };
+    let saved = utf16("a = 1\r\nb = 2\r\n");
+    for (found, is_kept) in [
+        (utf16("a = 1\r\n"), true),
+        (utf16("a = 1"), true),
+        (utf16("a = 1\r\nb"), false),
+        (saved[..5].to_vec(), false),
+    ] {
+        let (dir, path) = protected("node.toml", "");
+        for content in [&saved, &found] {
+            fs::write(&path, content).unwrap();
+            repair(dir.path()).unwrap();
+        }
+        let expected = if is_kept { &found } else { &saved };
+        assert_eq!(&fs::read(&path).unwrap(), expected);
+    }
+}
+
+#[test]
 fn damaged_and_linked_keys_are_not_copied() {
     let (dir, path) = protected("keys/account.key", "abab");
     fs::write(dir.path().join("secret"), "ab".repeat(32)).unwrap();

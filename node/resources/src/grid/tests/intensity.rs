@@ -44,7 +44,7 @@ fn poll(source: &Source) -> Result<u64, String> {
     let mut feed = Feed::new(2 * HOUR_MS);
     let polled = source
         .fetch()
-        .and_then(|bytes| read_intensities(&bytes, zone(), NOW));
+        .and_then(|text| read_intensities(text.as_bytes(), zone(), NOW));
     feed.record(NOW, polled.map(|it| (it.latest.at, it.latest.mg_per_kwh)));
     feed.fresh(NOW)
         .copied()
@@ -142,7 +142,7 @@ fn forecast_keeps_the_plausible_coming_hours() {
             {"carbonIntensity": 194, "datetime": "2026-11-28T22:00:00.000Z"}]}"#,
     );
     let forecast_source = forecast.path().display().to_string();
-    let bytes = Source::forecast(
+    let text = Source::forecast(
         &CarbonSettings {
             forecast_source,
             ..settings("", &file(KEY))
@@ -152,7 +152,7 @@ fn forecast_keeps_the_plausible_coming_hours() {
     .fetch()
     .unwrap();
     let now = crate::grid::parse_instant("2026-11-28T20:10Z").unwrap();
-    let hours = read_forecast(&bytes, zone(), now).unwrap();
+    let hours = read_forecast(text.as_bytes(), zone(), now).unwrap();
     assert_eq!(
         hours.iter().map(|it| it.mg_per_kwh).collect::<Vec<_>>(),
         [297_000, 194_000]
@@ -193,7 +193,7 @@ fn every_fault_gives_clear_error_and_no_value() {
         ),
         (
             ok(&" ".repeat(MAX_DOCUMENT_BYTES as usize + 1)),
-            "larger than 4194304 bytes",
+            "larger than the limit of 4 MiB",
         ),
         (ok("<html>"), "malformed"),
         (ok("{}"), "`zone` is missing"),
@@ -284,7 +284,7 @@ fn key_is_sent_only_to_trusted_tls_server() {
     let wrap =
         move |stream| StreamOwned::new(ServerConnection::new(Arc::clone(&config)).unwrap(), stream);
     let server = Server::start_with("https", wrap);
-    let key = file("secret-key\n");
+    let key = file("\u{feff}secret-key\r\n");
     server.set(
         "/history?zone=US-CAL-CISO",
         response("200 OK", &document(302.0, NOW)),
