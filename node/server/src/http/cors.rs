@@ -4,20 +4,20 @@
 //! other client. No other route sends CORS headers, and credentials are never allowed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderValue, Method, header};
 use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
+use tower_http::cors::{AllowHeaders, Any, Cors};
+use tower_service::Service as _;
 
 use super::hosts::AllowedHosts;
 
 const GATEWAY_PREFIX: &str = "/openai/";
-/// The time for which a browser may reuse the answer to a preflight, in seconds.
-const PREFLIGHT_MAX_AGE_S: u32 = 600;
-/// Chrome asks for this before a public page may call a local address (Private Network Access).
-const REQUEST_PRIVATE_NETWORK: &str = "access-control-request-private-network";
-const ALLOW_PRIVATE_NETWORK: &str = "access-control-allow-private-network";
+/// The time for which a browser may reuse the answer to a preflight.
+const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
 
 /// Returns the request's origin, if CORS allows the request.
 pub(crate) fn allowed_origin<'a>(
@@ -40,57 +40,29 @@ pub(crate) async fn cors(
     request: Request,
     next: Next,
 ) -> Response {
+    // `Cors` would answer every `OPTIONS` request. The guard must refuse the others, with a reason.
     let Some(origin) = allowed_origin(&hosts, &request).cloned() else {
         return next.run(request).await;
     };
 
-    let is_preflight = request.method() == Method::OPTIONS;
-    let mut response = if is_preflight {
-        preflight(request.headers())
-    } else {
-        next.run(request).await
-    };
-
-    let headers = response.headers_mut();
-    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    headers.insert(
-        header::ACCESS_CONTROL_EXPOSE_HEADERS,
-        HeaderValue::from_static("*"),
-    );
-    headers.append(header::VARY, HeaderValue::from_static("origin"));
+    let mut service = Cors::new(next)
+        .allow_origin([origin])
+        .allow_methods([Method::GET, Method::POST])
+        // Each SDK sends headers of its own, and a wildcard would not cover `authorization`.
+        .allow_headers(AllowHeaders::mirror_request())
+        // Chrome asks for this before a public page may call a local address.
+        .allow_private_network(true)
+        .expose_headers(Any)
+        .max_age(PREFLIGHT_MAX_AGE);
+    let Ok(response) = service.call(request).await;
     response
-}
-
-fn preflight(request_headers: &HeaderMap) -> Response {
-    let mut headers = HeaderMap::new();
-    headers.insert(
-        header::ACCESS_CONTROL_ALLOW_METHODS,
-        HeaderValue::from_static("GET, POST"),
-    );
-    headers.insert(
-        header::ACCESS_CONTROL_MAX_AGE,
-        HeaderValue::from(PREFLIGHT_MAX_AGE_S),
-    );
-
-    // Each SDK sends headers of its own, and a wildcard would not cover `authorization`.
-    if let Some(names) = request_headers.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
-        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
-    }
-    if request_headers.contains_key(REQUEST_PRIVATE_NETWORK) {
-        headers.insert(
-            HeaderName::from_static(ALLOW_PRIVATE_NETWORK),
-            HeaderValue::from_static("true"),
-        );
-    }
-    (StatusCode::NO_CONTENT, headers).into_response()
 }
 
 #[cfg(test)]
 mod tests {
     use axum::Router;
     use axum::body::Body;
-    use hyper::service::Service as _;
-    use hyper_util::service::TowerToHyperService;
+    use axum::http::StatusCode;
 
     use super::*;
     use crate::http::problem::ApiError;
@@ -118,8 +90,8 @@ mod tests {
                 "access-control-request-headers",
                 "authorization, x-stainless-os",
             )
-            .header(REQUEST_PRIVATE_NETWORK, "true");
-        TowerToHyperService::new(guarded(routes, hosts))
+            .header("access-control-request-private-network", "true");
+        guarded(routes, hosts)
             .call(request.body(Body::empty()).unwrap())
             .await
             .unwrap()
@@ -128,17 +100,31 @@ mod tests {
     #[tokio::test]
     async fn allowed_page_passes_the_preflight_and_reads_errors() {
         let preflight = send("OPTIONS", CHAT, PAGE).await;
-        assert_eq!(preflight.status(), StatusCode::NO_CONTENT);
+        assert_eq!(preflight.status(), StatusCode::OK);
         assert_eq!(
             preflight.headers()["access-control-allow-headers"],
             "authorization, x-stainless-os"
         );
-        assert_eq!(preflight.headers()[ALLOW_PRIVATE_NETWORK], "true");
+        assert_eq!(
+            preflight.headers()["access-control-allow-private-network"],
+            "true"
+        );
+        assert_eq!(
+            preflight.headers()["access-control-allow-methods"],
+            "GET,POST"
+        );
+        assert_eq!(preflight.headers()["access-control-max-age"], "600");
         let refused = send("POST", CHAT, PAGE).await;
         assert_eq!(refused.status(), StatusCode::UNAUTHORIZED);
         assert_eq!(refused.headers()["access-control-expose-headers"], "*");
         for response in [preflight, refused] {
             assert_eq!(response.headers()["access-control-allow-origin"], PAGE);
+            assert!(
+                response.headers()["vary"]
+                    .to_str()
+                    .unwrap()
+                    .contains("origin")
+            );
             assert!(
                 !response
                     .headers()
