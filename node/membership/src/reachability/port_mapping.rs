@@ -2,23 +2,22 @@
 //! dialled it.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::num::NonZeroU16;
 use std::time::Duration;
 
+use crab_nat::{InternetProtocol, PortMappingOptions, TimeoutConfig, natpmp};
 use mesh30k_platform::machine::default_gateway;
-use tokio::net::UdpSocket;
 
-const ROUTER_PORT: u16 = 5351;
-const VERSION: u8 = 0;
-const ASK_ADDRESS: u8 = 0;
-const ADDRESS: u8 = 128 + ASK_ADDRESS;
-const MAP_TCP: u8 = 2;
-const MAPPED_TCP: u8 = 128 + MAP_TCP;
 /// Lifetime of a mapping. It is renewed with each dial-back, so it expires soon after the node
 /// stops.
 const LIFETIME_S: u32 = 600;
-/// Timeouts for the two attempts. RFC 6886 specifies nine attempts, but that would delay a joining
-/// node too long.
-const WAITS: [Duration; 2] = [Duration::from_millis(250), Duration::from_millis(500)];
+/// Two attempts, of 250 and 500 ms. RFC 6886 specifies nine, but that would delay a joining node
+/// too long.
+const TIMEOUTS: TimeoutConfig = TimeoutConfig {
+    initial_timeout: Duration::from_millis(250),
+    max_retries: 1,
+    max_retry_timeout: None,
+};
 
 /// A mapping from an external TCP port on the router to a local port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,78 +30,39 @@ impl PortMapping {
     /// Requests or renews this mapping. Returns the granted mapping, whose external port may
     /// differ.
     pub(super) async fn ask(self) -> Option<Self> {
-        self.granted(&ask_router(&self.request()).await?)
+        self.ask_at(current_router()?).await
     }
 
-    fn request(self) -> Vec<u8> {
-        let internal = self.internal.to_be_bytes();
-        let external = self.external.to_be_bytes();
-        [
-            &[VERSION, MAP_TCP, 0, 0][..],
-            &internal,
-            &external,
-            &LIFETIME_S.to_be_bytes(),
-        ]
-        .concat()
-    }
-
-    fn granted(self, answer: &[u8]) -> Option<Self> {
-        // Fields: result code 0, router uptime, internal and external port, lifetime.
-        let &[
-            VERSION,
-            MAPPED_TCP,
-            0,
-            0,
-            _,
-            _,
-            _,
-            _,
-            a,
-            b,
-            c,
-            d,
-            _,
-            _,
-            _,
-            _,
-        ] = answer
-        else {
-            return None;
+    async fn ask_at(self, router: Ipv4Addr) -> Option<Self> {
+        let internal = NonZeroU16::new(self.internal)?;
+        let options = PortMappingOptions {
+            external_port: NonZeroU16::new(self.external),
+            lifetime_seconds: Some(LIFETIME_S),
+            timeout_config: Some(TIMEOUTS),
         };
-        let internal = u16::from_be_bytes([a, b]);
-        let external = u16::from_be_bytes([c, d]);
-        (internal == self.internal && external != 0).then_some(Self { internal, external })
+        let granted = natpmp::port_mapping(router.into(), InternetProtocol::Tcp, internal, options)
+            .await
+            .inspect_err(|error| tracing::debug!(%router, %error, "the router mapped no port"))
+            .ok()?;
+        Some(Self {
+            external: granted.external_port().get(),
+            ..self
+        })
     }
 }
 
 /// Asks the router for its external address.
 pub(super) async fn external_ip() -> Option<IpAddr> {
-    // Fields: result code 0, router uptime, address.
-    let answer = ask_router(&[VERSION, ASK_ADDRESS]).await?;
-    let &[VERSION, ADDRESS, 0, 0, _, _, _, _, a, b, c, d] = answer.as_slice() else {
-        return None;
-    };
-    Some(IpAddr::from([a, b, c, d])).filter(|ip| !ip.is_unspecified())
+    let answer = natpmp::external_address(current_router()?.into(), Some(TIMEOUTS)).await;
+    Some(IpAddr::V4(answer.ok()?)).filter(|ip| !ip.is_unspecified())
 }
 
-/// Sends a request and returns the answer. The router is looked up each time, because the machine
-/// may have changed networks.
-async fn ask_router(request: &[u8]) -> Option<Vec<u8>> {
+/// Looks the router up each time, because the machine may have changed networks.
+fn current_router() -> Option<Ipv4Addr> {
     let gateway = default_gateway().inspect_err(
         |error| tracing::warn!(rate_limited = true, %error, "cannot ask the router to map a port"),
     );
-    let router = router(gateway.ok()?)?;
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await.ok()?;
-    socket.connect((router, ROUTER_PORT)).await.ok()?;
-
-    let mut answer = [0; 16];
-    for wait in WAITS {
-        socket.send(request).await.ok()?;
-        if let Ok(length) = tokio::time::timeout(wait, socket.recv(&mut answer)).await {
-            return answer.get(..length.ok()?).map(<[u8]>::to_vec);
-        }
-    }
-    None
+    router(gateway.ok()?)
 }
 
 /// Returns the gateway if it can be a NAT router, which has a private address.
@@ -114,27 +74,43 @@ fn router(gateway: Option<Ipv4Addr>) -> Option<Ipv4Addr> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn accepts_only_complete_grant_for_requested_port() {
+    /// Only Linux routes all of 127.0.0.0/8, and the router's port is fixed.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn accepts_only_complete_grant_for_requested_port() {
+        let [_, a, b, c] = std::process::id().to_be_bytes();
+        let router = Ipv4Addr::new(127, a | 0x80, b, c);
+        let socket = tokio::net::UdpSocket::bind((router, crab_nat::GATEWAY_PORT))
+            .await
+            .unwrap();
         let wish = PortMapping {
             internal: 7430,
             external: 7430,
         };
-        assert_eq!(wish.request(), [0, 2, 0, 0, 29, 6, 29, 6, 0, 0, 2, 88]);
+        let granted = async |answer: &[u8]| {
+            let serve = async {
+                let mut request = [0; 12];
+                let (_, client) = socket.recv_from(&mut request).await.unwrap();
+                assert_eq!(request, [0, 2, 0, 0, 29, 6, 29, 6, 0, 0, 2, 88]);
+                socket.send_to(answer, client).await.unwrap();
+            };
+            tokio::join!(wish.ask_at(router), serve).0
+        };
+
         // A response from miniupnpd.
         let answer = [0, 130, 0, 0, 0, 0, 0, 1, 29, 6, 29, 7, 0, 0, 2, 88];
         assert_eq!(
-            wish.granted(&answer),
+            granted(&answer).await,
             Some(PortMapping {
                 external: 7431,
                 ..wish
             })
         );
-        assert_eq!(wish.granted(&answer[..15]), None);
+        assert_eq!(granted(&answer[..15]).await, None);
         for at in [0, 1, 3, 9] {
             let mut other = answer;
             other[at] ^= 2;
-            assert_eq!(wish.granted(&other), None, "byte {at}");
+            assert_eq!(granted(&other).await, None, "byte {at}");
         }
     }
 
