@@ -1,9 +1,11 @@
-//! Parsers for `requirements.txt`, and for the subset of YAML that `environment.yml` files use.
+//! The packages that a `requirements.txt` or an `environment.yml` lists.
 //!
 //! Whatever a lock file cannot express is an error, so that no line is silently ignored.
 
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, EnvironmentKind};
+
+use super::conda_file::{CondaFile, Dependency};
 
 /// The packages that an environment file asks for.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -13,28 +15,6 @@ pub struct Manifest {
     pub(super) conda: Vec<String>,
     /// The lines of a requirements file.
     pub pip: Vec<String>,
-}
-
-/// Why a line is refused.
-#[derive(Debug, thiserror::Error)]
-enum LineError {
-    #[error("list conda packages by name, without options, paths or URLs")]
-    NotPackage,
-    #[error("a channel must be a name, or an HTTP or HTTPS address")]
-    NotChannel,
-    #[error("only name, prefix, channels and dependencies are supported; set variables with --env")]
-    UnknownKey,
-    #[error("write one `- item` per line, below `channels:`, `dependencies:` or `- pip:`")]
-    Syntax,
-}
-
-/// The list that the next item belongs to.
-#[derive(Clone, Copy)]
-enum Section {
-    None,
-    Channels,
-    Conda,
-    Pip { indent: usize },
 }
 
 impl Manifest {
@@ -75,105 +55,101 @@ impl Manifest {
             )));
         }
 
-        let joined = text
-            .trim_start_matches('\u{feff}')
-            .replace("\r\n", "\n")
-            .replace("\\\n", " ");
+        // The text of a plan's file or of a request may still have its byte order mark.
+        let text = mesh30k_text::decode(text.as_bytes())
+            .map_err(|error| Failure::invalid(format!("the environment file: {error}")))?;
+        if kind == EnvironmentKind::Conda {
+            Self::of_conda_file(CondaFile::parse(&text)?)
+        } else {
+            Ok(Self::of_requirements(&text))
+        }
+    }
 
+    fn of_requirements(text: &str) -> Self {
+        let joined = text
+            .replace("\r\n", "\n")
+            .replace('\r', "\n")
+            .replace("\\\n", " ");
+        let lines = joined.lines().map(without_comment);
+        Self {
+            pip: lines
+                .filter(|line| !line.is_empty())
+                .map(str::to_owned)
+                .collect(),
+            ..Self::default()
+        }
+    }
+
+    fn of_conda_file(file: CondaFile) -> Result<Self, Failure> {
         let mut manifest = Self::default();
-        let mut section = Section::None;
-        for line in joined
-            .lines()
-            .map(without_comment)
-            .filter(|line| !matches!(*line, "" | "---"))
-        {
-            let added = if kind == EnvironmentKind::Conda {
-                manifest.add_yaml(&mut section, line)
-            } else {
-                manifest.add(Section::Pip { indent: 0 }, line)
-            };
-            added.map_err(|error| {
-                Failure::invalid(format!(
-                    "cannot use `{:.200}` in the environment file: {error}",
-                    line.trim()
-                ))
-            })?;
+        for channel in file.channels.unwrap_or_default() {
+            if channel != "nodefaults" {
+                manifest.channels.push(checked_channel(&channel)?);
+            }
+        }
+        for dependency in file.dependencies.unwrap_or_default() {
+            match dependency {
+                Dependency::Conda(package) => manifest.conda.push(checked_package(&package)?),
+                Dependency::Pip(requirements) => {
+                    for requirement in requirements {
+                        manifest.pip.push(one_line(&requirement)?);
+                    }
+                }
+            }
         }
 
-        if kind == EnvironmentKind::Conda && !manifest.pip.is_empty() {
+        if !manifest.pip.is_empty() {
             manifest.conda.push("python".to_owned());
         }
-        if kind == EnvironmentKind::Conda && manifest.conda.is_empty() {
+        if manifest.conda.is_empty() {
             return Err(Failure::invalid(
                 "the environment file has no packages; list them below `dependencies:`",
             ));
         }
         Ok(manifest)
     }
+}
 
-    fn add_yaml(&mut self, section: &mut Section, line: &str) -> Result<(), LineError> {
-        let content = line.trim_start();
-        let indent = line.len() - content.len();
-        let Some(item) = content.strip_prefix("- ").map(str::trim) else {
-            let (key, value) = content.split_once(':').ok_or(LineError::Syntax)?;
-            *section = match key.trim() {
-                "channels" => Section::Channels,
-                "dependencies" => Section::Conda,
-                "name" | "prefix" => Section::None,
-                _ => return Err(LineError::UnknownKey),
-            };
-            return self.add_flow_list(*section, value.trim());
-        };
-
-        // A line that is not indented below `pip:` ends that list.
-        if matches!(*section, Section::Pip { indent: parent } if indent <= parent) {
-            *section = Section::Conda;
-        }
-        match (*section, item.strip_prefix("pip:")) {
-            (Section::Conda, Some(value)) => {
-                *section = Section::Pip { indent };
-                self.add_flow_list(*section, value.trim())
-            }
-            _ => self.add(*section, item),
-        }
+fn checked_channel(item: &str) -> Result<String, Failure> {
+    let item = one_line(item)?;
+    let is_address = matches!(item.split_once("://"), Some(("http" | "https", _)));
+    if is_name(&item) || is_address && !item.contains('$') {
+        return Ok(item);
     }
+    Err(refusal(
+        &item,
+        "a channel must be a name, or an HTTP or HTTPS address",
+    ))
+}
 
-    /// Adds the items of `[a, "b>1,<2"]`.
-    fn add_flow_list(&mut self, section: Section, value: &str) -> Result<(), LineError> {
-        if value.is_empty() || matches!(section, Section::None) {
-            return Ok(());
-        }
-        let list = value
-            .strip_prefix('[')
-            .and_then(|rest| rest.strip_suffix(']'))
-            .ok_or(LineError::Syntax)?;
-        let mut is_quoted = false;
-        let items = list.split(|letter| {
-            is_quoted ^= matches!(letter, '"' | '\'');
-            letter == ',' && !is_quoted
-        });
-        items
-            .filter(|item| !item.trim().is_empty())
-            .try_for_each(|item| self.add(section, item))
+fn checked_package(item: &str) -> Result<String, Failure> {
+    let item = one_line(item)?;
+    if is_name(&item) {
+        return Ok(item);
     }
+    Err(refusal(
+        &item,
+        "list conda packages by name, without options, paths or URLs",
+    ))
+}
 
-    fn add(&mut self, section: Section, item: &str) -> Result<(), LineError> {
-        let item = unquoted(item.trim());
-        let is_name = is_name(item);
-        let is_address =
-            matches!(item.split_once("://"), Some(("http" | "https", _))) && !item.contains('$');
-
-        match section {
-            Section::Channels if item == "nodefaults" => {}
-            Section::Channels if is_name || is_address => self.channels.push(item.to_owned()),
-            Section::Channels => return Err(LineError::NotChannel),
-            Section::Conda if is_name => self.conda.push(item.to_owned()),
-            Section::Pip { .. } => self.pip.push(item.to_owned()),
-            Section::Conda => return Err(LineError::NotPackage),
-            Section::None => return Err(LineError::Syntax),
-        }
-        Ok(())
+/// A YAML string can have several lines. Each would be an option or a package that nobody checked.
+fn one_line(item: &str) -> Result<String, Failure> {
+    let item = item.trim();
+    if item.contains(|letter: char| letter.is_control() && letter != '\t') {
+        let shown = item.escape_debug().to_string();
+        return Err(refusal(
+            &shown,
+            "write each item on one line, after its own `- `",
+        ));
     }
+    Ok(item.to_owned())
+}
+
+fn refusal(item: &str, advice: &str) -> Failure {
+    Failure::invalid(format!(
+        "cannot use `{item:.200}` in the environment file: {advice}"
+    ))
 }
 
 fn is_name(item: &str) -> bool {
@@ -189,14 +165,7 @@ fn without_comment(line: &str) -> &str {
         .match_indices('#')
         .map(|(start, _)| &line[..start])
         .find(|content| content.is_empty() || content.ends_with(char::is_whitespace));
-    start.unwrap_or(line).trim_end()
-}
-
-fn unquoted(item: &str) -> &str {
-    ['"', '\'']
-        .into_iter()
-        .find_map(|quote| item.strip_prefix(quote)?.strip_suffix(quote))
-        .unwrap_or(item)
+    start.unwrap_or(line).trim()
 }
 
 #[cfg(test)]
@@ -207,8 +176,16 @@ mod tests {
     fn block_and_flow_lists_are_equal() {
         let block = "name: a\r\nchannels:\n- bioconda #\n- nodefaults\ndependencies:\n  - \
             pip:\n    - six\n  - numpy>1,<3\n";
-        let flow = "---\nchannels: [bioconda]\ndependencies: ['numpy>1,<3']\n- pip: [\"six\"]";
-        for text in [block, flow] {
+        let flow = "---\nchannels: [bioconda]\ndependencies: [\n  'numpy>1,<3', # why\n  \
+            {pip: [\"six\"]},\n]\n...\n";
+        let aliased = "\u{feff}name: &name six\nprefix: C:\\envs\\a\nchannels:\n- >-\n  bioconda\n\
+            \"dependencies\":\n- numpy>1,<3\n- pip: [*name]";
+        for text in [
+            block,
+            flow,
+            aliased,
+            &block.replace("\r\n", "\n").replace('\n', "\r"),
+        ] {
             let manifest = Manifest::parse(EnvironmentKind::Conda, text).unwrap();
             assert_eq!(manifest.channels, ["bioconda"]);
             assert_eq!(manifest.conda, ["numpy>1,<3", "python"]);
@@ -231,21 +208,54 @@ mod tests {
                 Manifest::parse(EnvironmentKind::Python, &format!("six\n{line}")).unwrap_err();
             assert!(failure.detail.contains(line), "{failure}");
         }
-        for line in [
-            "variables:",
-            "channels: [file:///a]",
-            "channels: [/a]",
-            "- --help",
-            "numpy",
+        for (line, cause) in [
+            ("variables:", "set variables with --env"),
+            ("chanels: [a]", "did you mean `channels`?"),
+            ("channels: ['file:///a']", "`file:///a`"),
+            ("channels: [/a]", "`/a`"),
+            ("dependencies: [b]", "line 3"),
+            ("---\ndependencies: [b]", "document"),
+            ("- --help", "`--help`"),
+            ("- python: 3.10", "line 3"),
+            ("- pip: [\"six\\n--pre\"]", "one line"),
+            ("numpy", "line "),
         ] {
-            assert!(
-                Manifest::parse(
-                    EnvironmentKind::Conda,
-                    &format!("dependencies:\n- a\n{line}")
-                )
-                .is_err(),
-                "{line}"
-            );
+            let text = format!("dependencies:\n- a\n{line}");
+            let failure = Manifest::parse(EnvironmentKind::Conda, &text).unwrap_err();
+            assert!(failure.detail.contains(cause), "{line}: {failure}");
+        }
+    }
+
+    #[test]
+    fn versions_and_names_stay_text() {
+        let text = "name: 3.10\nchannels: [2.10, no]\ndependencies:\n- python=3.10\n- on\n- pip:\n";
+        let manifest = Manifest::parse(EnvironmentKind::Conda, text).unwrap();
+        assert_eq!(manifest.channels, ["2.10", "no"]);
+        assert_eq!(manifest.conda, ["python=3.10", "on"]);
+    }
+
+    #[test]
+    fn empty_file_has_no_packages() {
+        for text in ["", "# a\n", "channels:\ndependencies:\n"] {
+            let failure = Manifest::parse(EnvironmentKind::Conda, text).unwrap_err();
+            assert!(failure.detail.contains("has no packages"), "{failure}");
+        }
+    }
+
+    #[test]
+    fn aliases_cannot_multiply_a_file() {
+        let long = "a".repeat(1 << 20);
+        let text = format!("name: &a {long}\ndependencies: [{}]", "*a, ".repeat(50));
+        let failure = Manifest::parse(EnvironmentKind::Conda, &text).unwrap_err();
+        assert!(failure.detail.contains("limit"), "{failure}");
+    }
+
+    #[test]
+    fn requirements_may_have_any_line_end() {
+        for end in ["\n", "\r\n", "\r"] {
+            let text = "\u{feff}six # a\n\n  numpy\\\n>1\n".replace('\n', end);
+            let manifest = Manifest::parse(EnvironmentKind::Python, &text).unwrap();
+            assert_eq!(manifest.pip, ["six", "numpy >1"]);
         }
     }
 }

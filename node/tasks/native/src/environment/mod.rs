@@ -24,6 +24,7 @@
 
 mod build;
 mod cache;
+mod conda_file;
 mod glibc;
 mod image;
 mod local;
