@@ -597,4 +597,4 @@ fn kill_group(child: &mut Child) {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -7,7 +7,7 @@ use super::super::attempt::ask;
 use super::*;
 
 /// The test binary has no reaper command, so the whole-system tests cover the reaper.
-fn shell(script: &str) -> Program {
+pub(crate) fn shell(script: &str) -> Program {
     Program {
         reaper: None,
         ..Program::find("sh", &["-c".to_owned(), script.to_owned()]).unwrap()

@@ -1,4 +1,8 @@
 //! A running MCP server, and the client session on its stdin and stdout.
+//!
+//! MCP has two lifecycles. Up to version 2025-11-25, a session begins with `initialize`. Since
+//! 2026-07-28, the client asks `server/discover`, and subscribes to the notifications that it wants
+//! (<https://modelcontextprotocol.io/specification/2026-07-28/basic/versioning>).
 
 use std::io::Read as _;
 use std::pin::pin;
@@ -13,10 +17,13 @@ use mesh30k_agents_core::{TOOLS_MAX, Tool, ToolCall};
 use parking_lot::Mutex;
 use rmcp::model::{
     CallToolRequestParams, CallToolResponse, ClientRequest, ListToolsRequest,
-    PaginatedRequestParams, ServerResult,
+    PaginatedRequestParams, ProtocolVersion, ServerResult, SubscriptionFilter,
 };
-use rmcp::service::{NotificationContext, RunningService};
-use rmcp::{ClientHandler, RoleClient, ServiceError, ServiceExt as _};
+use rmcp::service::{
+    ClientInitializeError, ClientLifecycleMode, ClientServiceExt as _, NotificationContext,
+    RunningService,
+};
+use rmcp::{ClientHandler, Peer, RoleClient, ServiceError};
 use tokio::process::{ChildStdin, ChildStdout};
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, timeout};
@@ -44,8 +51,8 @@ pub(super) struct Connection {
 }
 
 /// Records that the server has announced a change of its tools.
-#[derive(Default)]
-struct Listener(AtomicBool);
+#[derive(Clone, Default)]
+struct Listener(Arc<AtomicBool>);
 
 struct Process {
     /// `None` once it is stopped.
@@ -54,15 +61,72 @@ struct Process {
     log: Arc<Mutex<Vec<u8>>>,
 }
 
+/// A handshake that has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+struct StartError {
+    message: String,
+    /// Whether the server has answered with a JSON-RPC error.
+    is_refusal: bool,
+}
+
 impl ClientHandler for Listener {
     async fn on_tool_list_changed(&self, _: NotificationContext<RoleClient>) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
+impl Listener {
+    /// Subscribes to changes of the tools, and records them until the subscription ends.
+    async fn subscribe(self, server: Peer<RoleClient>) -> Result<(), ServiceError> {
+        let filter = SubscriptionFilter::builder().tools_list_changed().build();
+        let mut subscription = server.listen(filter).await?;
+
+        // The tools may have changed before the subscription began.
+        self.0.store(true, Ordering::Relaxed);
+        while subscription.next().await?.is_some() {
+            self.0.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
 impl Connection {
-    /// Starts the server and completes the handshake.
+    /// Starts the server and completes the handshake. A server that refuses `initialize` is started
+    /// again, and asked `server/discover`.
+    ///
+    /// rmcp's automatic mode asks in the other order, and chooses `initialize` after 10 s. But some
+    /// older servers exit at an unknown first request, and a download can take longer than that.
     pub(super) fn open(program: &Program, is_over: IsOver) -> Result<Self> {
+        let refusal = match Self::start(program, ClientLifecycleMode::Initialize, is_over) {
+            Err(error)
+                if matches!(
+                    error.downcast_ref(),
+                    Some(StartError {
+                        is_refusal: true,
+                        ..
+                    })
+                ) =>
+            {
+                error
+            }
+            outcome => return outcome,
+        };
+
+        let lifecycle = ClientLifecycleMode::Discover {
+            preferred_versions: vec![ProtocolVersion::V_2026_07_28],
+        };
+        let connection = Self::start(program, lifecycle, is_over)
+            .map_err(|error| anyhow!("{refusal}; with `server/discover`, {error:#}"))?;
+
+        // A server need not offer subscriptions. Its tools are listed again before each call.
+        let listener = connection.session.service().clone();
+        let server = connection.session.peer().clone();
+        connection.runtime.spawn(listener.subscribe(server));
+        Ok(connection)
+    }
+
+    fn start(program: &Program, lifecycle: ClientLifecycleMode, is_over: IsOver) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -87,7 +151,8 @@ impl Connection {
         let handshake = async {
             let (output, input) = pipes.context("it has no pipes")?;
             let pipes = (ChildStdout::from_std(output)?, ChildStdin::from_std(input)?);
-            anyhow::Ok(Box::pin(Listener::default().serve(pipes)).await?)
+            let session = Listener::default().serve_with_lifecycle(pipes, lifecycle);
+            anyhow::Ok(Box::pin(session).await?)
         };
         match wait(&runtime, handshake, START_MAX, is_over).flatten() {
             Ok(session) => Ok(Self {
@@ -102,11 +167,18 @@ impl Connection {
                 let stderr_note = last
                     .map(|line| format!("; it said: {line:.300}"))
                     .unwrap_or_default();
-                bail!(
-                    "{} did not start as an MCP server on stdio ({:.200}){stderr_note}",
-                    program.path,
-                    error.to_string()
-                )
+                Err(StartError {
+                    message: format!(
+                        "{} did not start as an MCP server on stdio ({:.200}){stderr_note}",
+                        program.path,
+                        error.to_string()
+                    ),
+                    is_refusal: matches!(
+                        error.downcast_ref(),
+                        Some(ClientInitializeError::JsonRpcError(_))
+                    ),
+                }
+                .into())
             }
         }
     }
@@ -252,4 +324,93 @@ fn wait<T>(
         }
         Err(anyhow!("cancelled"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::program::tests::shell;
+
+    /// A server that answers the methods in `$1` with their results. At any other request, it exits
+    /// if it knows `initialize`, as early SDKs do. It announces a change at each call.
+    const SERVER: &str = r#"
+import json, sys
+results = json.loads(sys.argv[1])
+def send(**message):
+    print(json.dumps({"jsonrpc": "2.0", **message}), flush=True)
+for request in filter(lambda it: "id" in it, map(json.loads, sys.stdin)):
+    method = request["method"]
+    if method == "subscriptions/listen":
+        meta = {"io.modelcontextprotocol/subscriptionId": request["id"]}
+        send(method="notifications/subscriptions/acknowledged", params={**request["params"], "_meta": meta})
+    elif method in results:
+        if method == "tools/call":
+            send(method="notifications/tools/list_changed", params={"_meta": meta})
+        send(id=request["id"], result=results[method])
+    elif "initialize" in results:
+        break
+    else:
+        send(id=request["id"], error={"code": -32601, "message": "no " + method})
+"#;
+
+    fn open(results: &Value) -> Result<Connection> {
+        let program = shell(&format!("exec python3 -c '{SERVER}' '{results}'"));
+        Connection::open(&program, &|| false)
+    }
+
+    fn wait_for_new_tools(connection: &Connection) {
+        let begun = Instant::now();
+        while !connection.has_new_tools() {
+            assert!(begun.elapsed() < LIST_MAX, "no change was recorded");
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    #[test]
+    fn server_without_initialize_lists_its_tools_and_announces_changes() {
+        let tool = json!({ "name": "greet", "inputSchema": { "type": "object" } });
+        let connection = open(&json!({
+            "server/discover": {
+                "resultType": "complete", "ttlMs": 0, "cacheScope": "private",
+                "supportedVersions": ["2026-07-28"],
+                "capabilities": { "tools": { "listChanged": true } },
+                "_meta": { "io.modelcontextprotocol/serverInfo": { "name": "new", "version": "1" } },
+            },
+            "tools/list": { "resultType": "complete", "ttlMs": 0, "cacheScope": "private", "tools": [tool] },
+            "tools/call": { "resultType": "complete", "content": [] },
+        }))
+        .unwrap();
+        assert_eq!(connection.server_name().unwrap(), "new");
+
+        wait_for_new_tools(&connection);
+        assert_eq!(connection.list(&|| false).unwrap()[0].name, "greet");
+        assert!(!connection.has_new_tools());
+
+        let call = serde_json::from_value(json!({ "tool": "greet", "arguments": {} })).unwrap();
+        connection.call(call, LIST_MAX, &|| false).unwrap().unwrap();
+        wait_for_new_tools(&connection);
+    }
+
+    #[test]
+    fn older_server_gets_no_request_before_initialize() {
+        let connection = open(&json!({
+            "initialize": {
+                "protocolVersion": "2024-11-05",
+                "capabilities": {},
+                "serverInfo": { "name": "old", "version": "1" },
+            },
+        }));
+        assert_eq!(connection.unwrap().server_name().unwrap(), "old");
+    }
+
+    #[test]
+    fn both_refusals_are_reported() {
+        let error = open(&json!({})).err().unwrap().to_string();
+        assert!(
+            error.contains("no initialize") && error.contains("no server/discover"),
+            "{error}"
+        );
+    }
 }
