@@ -47,7 +47,8 @@ With --check, the old file keeps answering until the new one has passed. If it
 does not pass, the exit code is 1. To undo a replacement, use `model rollback`.
 Repeat the command to resume an interrupted download.
 Every node of the mesh can download the model.
-HF_TOKEN gives access to gated repositories, and HF_ENDPOINT selects a mirror.";
+For a gated repository, accept its terms, and set HF_TOKEN or run
+`hf auth login`. HF_ENDPOINT selects a mirror.";
 
 const SERVE_HELP: &str = "Examples:
   mesh30k model serve

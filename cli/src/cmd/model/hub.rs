@@ -1,5 +1,7 @@
 //! Finds the GGUF files of a model in a Hugging Face repository.
 
+mod login;
+
 use std::str::FromStr;
 use std::time::Duration;
 use std::{env, fs};
@@ -18,6 +20,7 @@ use ureq::http::Response;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 use url::Url;
 
+use self::login::Login;
 use crate::exit::UsageError;
 
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
@@ -27,6 +30,11 @@ const HOSTS: [&str; 3] = ["huggingface.co", "www.huggingface.co", "hf.co"];
 const DEFAULT_QUANTISATION: &str = "Q4_K_M";
 /// The precisions of a projector, the preferred one first.
 const PROJECTOR_PRECISIONS: [&str; 4] = ["f16", "bf16", "q8_0", "f32"];
+/// What marks the name of a GGUF file that only helps a model: an importance matrix, or a draft for
+/// speculative decoding. llama.cpp skips the same files (`common/download.cpp`).
+const HELPER_MARKS: [&str; 5] = ["imatrix", "mtp-", "eagle3-", "dflash-", "dspark-"];
+/// Maximum number of pages in a repository's listing. A page has 1,000 files and folders.
+const PAGES_MAX: usize = 200;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for one response body. ureq has no idle timeout, so this limit ends a stalled
 /// download. A download that is still making progress resumes with a new request.
@@ -91,13 +99,13 @@ pub(super) struct Hub {
 }
 
 impl Hub {
-    /// Returns the client for Hugging Face, configured by `HF_ENDPOINT` and `HF_TOKEN`.
+    /// Returns the client for Hugging Face, or for the mirror in `HF_ENDPOINT`, with the user's
+    /// token.
     pub(super) fn from_environment() -> Result<Self> {
-        let token = variable("HF_TOKEN");
+        let Login { token, remedy } = Login::find(variable);
         let advice = format!(
-            "check the repository's name, and if it is gated or private, accept its terms and {} \
-             HF_TOKEN",
-            if token.is_some() { "check" } else { "set" }
+            "check the repository's name, and if it is gated or private, accept its terms and \
+             {remedy}"
         );
         let endpoint = variable("HF_ENDPOINT");
         let hub = Self::anonymous(endpoint.as_deref().unwrap_or(DEFAULT_ENDPOINT), advice)?;
@@ -140,9 +148,9 @@ impl Hub {
     pub(super) fn find(&self, address: &Address, projector: Projector<'_>) -> Result<HubModel> {
         let endpoint = &self.endpoint;
         let repo = &address.repo;
-        let info: Value = self.json(&format!("{endpoint}/api/models/{repo}"))?;
+        let (info, _) = self.json::<Value>(&format!("{endpoint}/api/models/{repo}"))?;
         let commit = escaped(info["sha"].as_str().unwrap_or("main"));
-        let entries: Vec<Entry> = self.json(&format!(
+        let entries = self.list(format!(
             "{endpoint}/api/models/{repo}/tree/{commit}?recursive=true"
         ))?;
 
@@ -161,7 +169,13 @@ impl Hub {
             let entry = entries.iter().find(|entry| entry.path == *path);
             let entry = entry.ok_or_else(|| UsageError(format!("{repo} has no file {path}")))?;
             let lfs = entry.lfs.as_ref().filter(|lfs| is_checksum(&lfs.oid));
-            let lfs = lfs.with_context(|| format!("{repo} has no SHA-256 checksum for {path}"))?;
+            // Anyone can list a gated repository, but sees asterisks in place of its checksums.
+            let lfs = lfs.with_context(|| {
+                format!(
+                    "{repo} shows no SHA-256 checksum for {path}; {}",
+                    self.advice
+                )
+            })?;
             anyhow::Ok(HubFile {
                 source: format!("hf:{repo}/{path}"),
                 url: format!("{endpoint}/{repo}/resolve/{commit}/{}", escaped(path)),
@@ -183,15 +197,13 @@ impl Hub {
 
     /// Requests the content of `url` from byte `start`.
     pub(super) fn get(&self, url: &str, start: u64) -> Result<Response<ureq::Body>> {
-        let mut request = self.agent.get(url);
-        if let Some(token) = &self.token {
-            request = request.header("Authorization", format!("Bearer {token}"));
-        }
-        if start > 0 {
-            request = request.header("Range", format!("bytes={start}-"));
+        let mut response = self.request(url, start, self.token.as_deref());
+        // A saved token can expire, and a public repository needs none.
+        if self.token.is_some() && matches!(response, Err(ureq::Error::StatusCode(401))) {
+            response = self.request(url, start, None);
         }
 
-        request.call().map_err(|error| match error {
+        response.map_err(|error| match error {
             // Hugging Face also answers 401 for a repository that does not exist.
             ureq::Error::StatusCode(code @ (401 | 403 | 404)) => {
                 anyhow!("{url} returned HTTP status {code}; {}", self.advice)
@@ -206,12 +218,71 @@ impl Hub {
         })
     }
 
-    fn json<T: DeserializeOwned>(&self, url: &str) -> Result<T> {
-        let body = self.get(url, 0)?.body_mut().read_json();
-        body.with_context(|| {
-            format!("{url} did not answer as Hugging Face does; check HF_ENDPOINT")
-        })
+    fn request(
+        &self,
+        url: &str,
+        start: u64,
+        token: Option<&str>,
+    ) -> Result<Response<ureq::Body>, ureq::Error> {
+        let mut request = self.agent.get(url);
+        if let Some(token) = token {
+            request = request.header("Authorization", format!("Bearer {token}"));
+        }
+        if start > 0 {
+            request = request.header("Range", format!("bytes={start}-"));
+        }
+        request.call()
     }
+
+    /// Reads all pages of a repository's listing.
+    fn list(&self, mut url: String) -> Result<Vec<Entry>> {
+        let mut entries = Vec::new();
+        for _ in 0..PAGES_MAX {
+            let (page, next) = self.json::<Vec<Entry>>(&url)?;
+            entries.extend(page);
+            match next {
+                Some(next) => url = next,
+                None => return Ok(entries),
+            }
+        }
+        bail!(
+            "the repository's listing exceeds the limit of {PAGES_MAX} pages; download the file \
+             yourself, and add that"
+        )
+    }
+
+    /// Returns a document, and the URL of its next page if it has one.
+    fn json<T: DeserializeOwned>(&self, url: &str) -> Result<(T, Option<String>)> {
+        let mut response = self.get(url, 0)?;
+        let next = response
+            .headers()
+            .get_all("link")
+            .iter()
+            .find_map(|links| next_page(url, links.to_str().ok()?));
+        let document = response.body_mut().read_json().with_context(|| {
+            format!("{url} did not answer as Hugging Face does; check HF_ENDPOINT")
+        })?;
+        Ok((document, next))
+    }
+}
+
+/// Returns the URL of the page after `url`, which `links` names as in the header `Link` (RFC 8288).
+fn next_page(url: &str, links: &str) -> Option<String> {
+    let is_next = |parameter: &str| matches!(parameter.trim(), "rel=\"next\"" | "rel=next");
+    let (target, _) = links
+        .split('<')
+        .filter_map(|link| link.split_once('>'))
+        .find(|(_, parameters)| parameters.split([';', ',']).any(is_next))?;
+
+    let mut url = Url::parse(url).ok()?;
+    let next = url.join(target).ok()?;
+    if next.origin() == url.origin() {
+        return Some(next.into());
+    }
+
+    // A mirror may pass on the link of Hugging Face. The token must not follow it.
+    url.set_query(next.query());
+    Some(url.into())
 }
 
 impl HubModel {
@@ -320,14 +391,22 @@ impl Address {
         models.sort_unstable_by_key(|path| (stem(path), *path));
         models.dedup_by(|later, first| is_part_of(later, first));
 
+        // The name of a real model can look like a helper's, so the user can still name that file.
         let mut matching = models.clone();
-        matching.retain(|model| self.selects(model, models.len() == 1));
+        matching.retain(|model| !is_helper(model) || self.names_file(model));
+        let is_only = matching.len() == 1;
+        matching.retain(|model| self.selects(model, is_only));
 
         let wanted = self.path.as_deref().or(self.quantisation.as_deref());
         let wanted = wanted.unwrap_or(DEFAULT_QUANTISATION);
         bail!(UsageError(match matching[..] {
             [] if models.is_empty() =>
                 format!("{repo} has no GGUF file; use a repository whose name ends in -GGUF"),
+            [] if models.iter().any(|file| self.selects(file, false)) => format!(
+                "{repo} has {wanted} only as a draft model or an importance matrix, which \
+                 llama.cpp skips too; use hf:{repo}/FILE with one of {}",
+                suggested(&models)
+            ),
             [] => format!(
                 "{repo} has no {wanted}; use hf:{repo}/FILE with one of {}",
                 suggested(&models)
@@ -345,12 +424,17 @@ impl Address {
     /// Returns whether this address names `model`. `is_only` means that the repository has no other.
     fn selects(&self, model: &str, is_only: bool) -> bool {
         match (&self.path, &self.quantisation) {
-            (Some(path), _) => {
-                path == model || is_part_of(path, model) || model.starts_with(&format!("{path}/"))
-            }
+            (Some(path), _) => self.names_file(model) || model.starts_with(&format!("{path}/")),
             (None, Some(tag)) => has_tag(model, tag),
             (None, None) => is_only || has_tag(model, DEFAULT_QUANTISATION),
         }
+    }
+
+    /// Returns whether this address is the path of `model`, or of another part of it.
+    fn names_file(&self, model: &str) -> bool {
+        self.path
+            .as_deref()
+            .is_some_and(|path| path == model || is_part_of(path, model))
     }
 }
 
@@ -394,6 +478,11 @@ fn gguf_files(entries: &[Entry]) -> impl Iterator<Item = &str> {
 
 fn is_projector(path: &str) -> bool {
     path.to_ascii_lowercase().contains("mmproj")
+}
+
+fn is_helper(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    HELPER_MARKS.iter().any(|mark| name.contains(mark))
 }
 
 /// Returns whether two paths are parts of the same split model.
@@ -457,6 +546,20 @@ mod tests {
                 .unwrap_err()
                 .is::<UsageError>()
         );
+    }
+
+    #[test]
+    fn next_page_stays_on_the_same_site() {
+        let next = |links| next_page("https://mirror.example/tree?recursive=true", links);
+        for links in [
+            r#"<https://mirror.example/tree?cursor=2>; rel="next""#,
+            r#"<?cursor=0>; rel="prev", </tree?cursor=2>;rel=next, <?cursor=9>; rel="last""#,
+            r#"<https://huggingface.co/api/tree?cursor=2>; rel="next""#,
+        ] {
+            let expected = "https://mirror.example/tree?cursor=2";
+            assert_eq!(next(links).unwrap(), expected, "{links}");
+        }
+        assert_eq!(next(r#"<?cursor=0>; rel="prev""#), None);
     }
 
     #[test]
@@ -533,6 +636,19 @@ mod tests {
                 "q4_k_m-00001-of-00002.gguf",
             ),
             ("a/b:Q8_0", "only.gguf", "a/b has no Q8_0"),
+            ("a/b:Q8_0", "mtp-z-Q8_0.gguf z-Q8_0.gguf", "z-Q8_0.gguf"),
+            ("a/b", "imatrix.gguf dflash-z.gguf z.gguf", "z.gguf"),
+            (
+                "a/b/x",
+                "x/eagle3-z.gguf x/dspark-z.gguf x/z.gguf",
+                "x/z.gguf",
+            ),
+            (
+                "a/b:Q8_0",
+                "mtp-z-Q8_0.gguf z-F16.gguf",
+                "a/b has Q8_0 only as a draft",
+            ),
+            ("a/b/z-imatrix.gguf", "z-imatrix.gguf", "z-imatrix.gguf"),
             ("a/b", "model.safetensors", "a/b has no GGUF file"),
         ] {
             let entries = entries(files);
