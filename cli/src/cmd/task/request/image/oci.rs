@@ -49,6 +49,8 @@ pub(super) struct Descriptor {
 pub(super) struct Target {
     pub(super) os: String,
     pub(super) architecture: String,
+    /// The lowest level of the instruction set that a machine needs, such as `v3`.
+    variant: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -65,6 +67,36 @@ pub(super) struct Defaults {
     pub(super) env: Option<Vec<String>>,
     pub(super) entrypoint: Option<Vec<String>>,
     pub(super) working_dir: Option<String>,
+}
+
+impl Index {
+    /// Returns the builds that may run on every Linux machine with this architecture. Those that
+    /// state no platform come last, and only their configuration tells.
+    pub(super) fn candidates(&self, architecture: &str) -> Vec<Digest> {
+        let stated = self.manifests.iter().filter(|build| {
+            build
+                .platform
+                .as_ref()
+                .is_some_and(|target| target.is_linux_on(architecture) && target.is_baseline())
+        });
+        let unstated = self.manifests.iter().filter(|it| it.platform.is_none());
+        stated.chain(unstated).map(|build| build.digest).collect()
+    }
+}
+
+impl Target {
+    pub(super) fn is_linux_on(&self, architecture: &str) -> bool {
+        self.os == "linux" && self.architecture == architecture
+    }
+
+    /// Returns whether every processor of its architecture has the instructions that it needs.
+    pub(super) fn is_baseline(&self) -> bool {
+        let variant = self.variant.as_deref().unwrap_or_default();
+        matches!(
+            (self.architecture.as_str(), variant),
+            (_, "") | ("amd64", "v1") | ("arm64", "8" | "v8" | "v8.0")
+        )
+    }
 }
 
 impl Digest {
@@ -102,6 +134,39 @@ impl fmt::Display for Digest {
 
 impl fmt::Display for Target {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}/{}", self.os, self.architecture)
+        write!(formatter, "{}/{}", self.os, self.architecture)?;
+        match &self.variant {
+            Some(variant) if !self.is_baseline() => write!(formatter, "/{variant}"),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn builds_for_newer_processors_are_skipped() {
+        let digest = |number: u8| Digest::of(&[number]);
+        let linux = |architecture: &str, variant: Option<&str>| {
+            Some(json!({ "os": "linux", "architecture": architecture, "variant": variant }))
+        };
+        let platforms = [
+            None,
+            linux("amd64", Some("v4")),
+            linux("arm64", Some("v9")),
+            linux("arm64", Some("v8")),
+            linux("amd64", None),
+        ];
+        let builds = Vec::from_iter((0..).zip(platforms).map(|(number, platform)| {
+            json!({ "digest": digest(number).to_string(), "size": 1, "platform": platform })
+        }));
+        let index: Index = serde_json::from_value(json!({ "manifests": builds })).unwrap();
+
+        assert_eq!(index.candidates("amd64"), [4, 0].map(digest));
+        assert_eq!(index.candidates("arm64"), [3, 0].map(digest));
     }
 }

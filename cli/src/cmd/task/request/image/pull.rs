@@ -31,6 +31,8 @@ const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 /// Maximum size of a manifest, a configuration or a record, in bytes. Registries have the same
 /// limit for manifests.
 const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
+/// Maximum number of builds in an index whose configuration is downloaded to learn their platform.
+const CANDIDATES_MAX: usize = 16;
 
 /// An image's layers as blobs in the node, and its default settings.
 #[derive(Serialize, Deserialize)]
@@ -165,15 +167,17 @@ impl Puller<'_> {
     }
 
     fn download(&self, pinned: &Reference, document: &[u8], work: &WorkDir) -> Result<Stored> {
-        let (build, manifest) = match parse(document)? {
-            Document::Manifest(manifest) => (pinned.clone(), manifest),
+        let (build, manifest, configuration) = match parse(document)? {
+            Document::Manifest(manifest) => {
+                (pinned.clone(), manifest, parse(&pinned.configuration()?)?)
+            }
             Document::Index(index) => {
-                let build = pinned.at(self.select(&index)?);
+                let (build, configuration) = self.select(pinned, index)?;
                 let manifest: Manifest = parse(&build.manifest()?)?;
-                (build, manifest)
+                (build, manifest, configuration)
             }
         };
-        self.check(&manifest, &parse(&build.configuration()?)?)?;
+        self.check(&manifest, &configuration)?;
 
         let cached = self.cached_layers(&manifest)?;
         let missing: Vec<_> = manifest
@@ -253,19 +257,30 @@ impl Puller<'_> {
         })
     }
 
-    fn select(&self, index: &Index) -> Result<Digest> {
-        let builds = || {
-            index
-                .manifests
-                .iter()
-                .filter_map(|build| Some((build.digest, build.platform.as_ref()?)))
-        };
-        match builds().find(|(_, target)| suits(target, self.platform)) {
-            Some((digest, _)) => Ok(digest),
-            None => {
-                Err(self.wrong_platform(&builds().map(|(_, target)| target).collect::<Vec<_>>()))
+    /// Chooses the build that runs on every host of the platform, because any of them may get the
+    /// job.
+    fn select(&self, image: &Reference, index: Index) -> Result<(Reference, Configuration)> {
+        let mut others = Vec::new();
+        let candidates = index.candidates(self.platform.architecture());
+        for digest in candidates.into_iter().take(CANDIDATES_MAX) {
+            let build = image.at(digest);
+            let configuration: Configuration = parse(&build.configuration()?)?;
+            if suits(&configuration.target, self.platform) && configuration.target.is_baseline() {
+                return Ok((build, configuration));
             }
+            others.push((digest, configuration.target));
         }
+
+        let stated = index.manifests.into_iter();
+        others.extend(stated.filter_map(|build| Some((build.digest, build.platform?))));
+        if let Some((digest, target)) = others.iter().find(|(_, it)| suits(it, self.platform)) {
+            bail!(
+                "it is built for {target}, which not every processor can run; if your hosts can, \
+                 name that build as {}",
+                image.at(*digest).name()
+            );
+        }
+        Err(self.wrong_platform(&Vec::from_iter(others.iter().map(|(_, target)| target))))
     }
 
     fn check(&self, manifest: &Manifest, configuration: &Configuration) -> Result<()> {
@@ -355,7 +370,7 @@ impl Drop for WorkDir {
 }
 
 fn suits(target: &Target, platform: Platform) -> bool {
-    target.os == "linux" && target.architecture == platform.architecture()
+    target.is_linux_on(platform.architecture())
 }
 
 fn layer_key(digest: Digest) -> String {
