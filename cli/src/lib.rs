@@ -44,6 +44,7 @@ mod spreadsheet;
 mod time_zone;
 mod units;
 mod voters;
+mod web_url;
 mod when;
 
 use std::ffi::{OsStr, OsString};

@@ -10,16 +10,23 @@ use mesh30k_client::fetch::fetch_text;
 use mesh30k_home::config::NetworkFile;
 use mesh30k_terminal::read_text;
 use mesh30k_types::json::count_values;
+use url::Url;
 
 use crate::exit::{RefusedError, UsageError};
+use crate::web_url::WebUrl;
 
 /// Built-in networks as space-separated `NAME=URL` pairs, set at build time.
 const BUILT_IN: Option<&str> = option_env!("MESH30K_NETWORKS");
+const FINGERPRINT_DIGITS: usize = 40;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Source {
     File(PathBuf),
-    Url(String),
+    Url {
+        address: Url,
+        /// Lower-case hexadecimal digits.
+        fingerprint: Option<String>,
+    },
 }
 
 impl Source {
@@ -36,16 +43,17 @@ impl Source {
         };
 
         // Check built-in names first, so that a local file cannot impersonate a built-in network.
-        if let Some((_, url)) =
-            networks().find(|(name, _)| argument.is_none_or(|argument| argument == *name))
-        {
-            return Ok(Self::Url(url.to_owned()));
+        let built_in =
+            networks().find(|(name, _)| argument.is_none_or(|argument| argument == *name));
+        let argument = built_in.map(|(_, url)| url).or(argument);
+        if let Some(url) = WebUrl::parse(argument.unwrap_or_default())? {
+            return Ok(Self::Url {
+                address: url.address,
+                fingerprint: url.fragment.as_deref().map(parse_fingerprint).transpose()?,
+            });
         }
 
         let wrong = match argument {
-            Some(url) if url.starts_with("https://") || url.starts_with("http://") => {
-                return Ok(Self::Url(url.to_owned()));
-            }
             Some(path) if Path::new(path).exists() => return Ok(Self::File(path.into())),
             Some(argument) => format!("`{argument}` is not a file, a URL or a built-in network"),
             None => {
@@ -69,18 +77,21 @@ impl Source {
     /// Returns whether the file is fetched without TLS and without a fingerprint. An on-path
     /// attacker could replace such a file.
     pub(super) fn is_unprotected(&self) -> bool {
-        matches!(self, Self::Url(url) if !url.starts_with("https://") && !url.contains('#'))
+        matches!(self, Self::Url { address, fingerprint: None } if address.scheme() != "https")
     }
 
     /// Fails if the URL has a fingerprint, and the file has another.
     fn check_fingerprint(&self, file: &NetworkFile) -> Result<()> {
-        let Self::Url(url) = self else { return Ok(()) };
-        let Some((_, pinned)) = url.split_once('#') else {
+        let Self::Url {
+            fingerprint: Some(pinned),
+            ..
+        } = self
+        else {
             return Ok(());
         };
         let found = file.fingerprint_fragment();
         ensure!(
-            pinned.eq_ignore_ascii_case(&found),
+            *pinned == found,
             RefusedError(format!(
                 "the URL names the fingerprint {pinned}, but the server sent a network with \
                  {found}, so the network was reset or the file was replaced in transit; ask its \
@@ -97,10 +108,10 @@ impl Source {
                 read_text(path, NetworkFile::BYTES_MAX)?,
                 path.display().to_string(),
             ),
-            Self::Url(url) => {
-                let place = url.split_once('#').map_or(url.as_str(), |(place, _)| place);
-                (fetch_text(place, NetworkFile::BYTES_MAX)?, place.to_owned())
-            }
+            Self::Url { address, .. } => (
+                fetch_text(address.as_str(), NetworkFile::BYTES_MAX)?,
+                address.to_string(),
+            ),
         };
 
         if text.trim_start().starts_with('<') {
@@ -118,22 +129,54 @@ impl Source {
     }
 }
 
+/// Accepts the digits with or without the spaces with which commands print them.
+fn parse_fingerprint(fragment: &str) -> Result<String, UsageError> {
+    let digits = fragment.replace(' ', "").to_ascii_lowercase();
+    if digits.len() == FINGERPRINT_DIGITS && digits.chars().all(|digit| digit.is_ascii_hexdigit()) {
+        return Ok(digits);
+    }
+    Err(UsageError(format!(
+        "the URL is incomplete or damaged: it ends in `#{fragment}`, but a fingerprint has \
+         {FINGERPRINT_DIGITS} hexadecimal digits; copy the whole URL, and nothing else"
+    )))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn url(address: &str, fingerprint: Option<&str>) -> Source {
+        Source::Url {
+            address: address.parse().unwrap(),
+            fingerprint: fingerprint.map(str::to_owned),
+        }
+    }
+
+    #[test]
+    fn pasted_fingerprint_is_whole_or_called_incomplete() {
+        let source = |end: &str| Source::among("", Some(&format!("http://a.example/n{end}")));
+        let digits = "ab12".repeat(10);
+        for end in [format!("#{digits} "), format!("#{}", "AB12 ".repeat(10))] {
+            let source = source(&end).unwrap();
+            assert_eq!(source, url("http://a.example/n", Some(&digits)));
+            assert!(!source.is_unprotected());
+        }
+        for end in [
+            "#".to_owned(),
+            format!("#{digits:.28}"),
+            format!("#{digits}."),
+        ] {
+            assert!(source(&end).unwrap_err().0.contains("incomplete"), "{end}");
+        }
+        assert!(source("").unwrap().is_unprotected());
+    }
 
     #[test]
     fn built_in_names_take_precedence_over_files() {
         let among =
             |word| Source::among("main=https://a.example/?v=1 src=https://b.example/", word);
-        assert_eq!(
-            among(None).unwrap(),
-            Source::Url("https://a.example/?v=1".into())
-        );
-        assert_eq!(
-            among(Some("src")).unwrap(),
-            Source::Url("https://b.example/".into())
-        );
+        assert_eq!(among(None).unwrap(), url("https://a.example/?v=1", None));
+        assert_eq!(among(Some("src")).unwrap(), url("https://b.example/", None));
         assert_eq!(among(Some("./src")).unwrap(), Source::File("./src".into()));
         assert!(
             among(Some("mian"))

@@ -22,6 +22,7 @@ use mesh30k_terminal::read_text;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{JobError, MODULE_BYTES_MAX, Mount};
 use sha2::{Digest as _, Sha256};
+use url::Url;
 
 use crate::exit::UsageError;
 use crate::files::replace;
@@ -30,6 +31,7 @@ use crate::output::note;
 use crate::published::Published;
 use crate::session::Session;
 use crate::shell;
+use crate::web_url::WebUrl;
 
 /// Number of bytes that are read to recognise a WebAssembly module.
 const HEADER_BYTES: u64 = 1_024;
@@ -44,7 +46,7 @@ pub(crate) enum Source {
     File(PathBuf),
     /// The name and module of a program that is part of this binary.
     BuiltIn(&'static str, &'static [u8]),
-    Url(String, Checksum),
+    Url(Url, Checksum),
     Blob(Hash),
     Published(Published),
     Agent(AgentQuery),
@@ -91,8 +93,8 @@ impl Source {
     /// Resolves the argument. Only a name needs the node, because a published program takes
     /// precedence over an agent.
     pub(crate) fn parse(session: &Session, text: &str) -> Result<Self> {
-        if text.starts_with("https://") || text.starts_with("http://") {
-            return Ok(parse_url(text)?);
+        if let Some(url) = WebUrl::parse(text)? {
+            return Ok(with_checksum(url)?);
         }
         if text.starts_with("builtin:") {
             let found = programs::built_in(text).map(|(name, module)| Self::BuiltIn(name, module));
@@ -192,8 +194,8 @@ impl Source {
             ),
             Self::BuiltIn(name, module) => ((*name).to_owned(), client.put_blob_bytes(module)?),
             Self::Url(url, checksum) => (
-                file_name(url.split('?').next().unwrap_or(url)),
-                store_download(client, url, *checksum)?,
+                file_name(url.path()),
+                store_download(client, url.as_str(), *checksum)?,
             ),
             Self::Blob(hash) => {
                 let missing = || {
@@ -283,14 +285,15 @@ pub(crate) fn missing_agent_hint(client: &ApiClient, program: &Program) -> Optio
     }
 }
 
-fn parse_url(text: &str) -> Result<Source, UsageError> {
-    let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
+fn with_checksum(url: WebUrl) -> Result<Source, UsageError> {
+    let fragment = url.fragment.unwrap_or_default();
+    let url = url.address;
     let checksum = match fragment.strip_prefix("sha256=") {
         Some(digits) => digits.to_ascii_lowercase().parse().map(Checksum::Sha256),
         None => fragment.to_ascii_lowercase().parse().map(Checksum::Blake3),
     };
 
-    checksum.map(|checksum| Source::Url(url.to_owned(), checksum)).map_err(|_| {
+    checksum.map(|checksum| Source::Url(url.clone(), checksum)).map_err(|_| {
         UsageError(format!(
             "the URL needs a hash of 64 hexadecimal digits, so that the download can be verified; \
              write {url}#sha256=HEX with the publisher's checksum, or {url}#HEX with the output of \
@@ -387,15 +390,19 @@ mod tests {
     fn url_needs_a_complete_hash() {
         let url = "https://example.org/a.wasm";
         let hash = Hash([0xab; 32]);
-        let parsed =
-            |fragment: &str| parse_url(&format!("{url}{fragment}")).map_err(|error| error.0);
+        let parsed = |fragment: &str| {
+            let url = WebUrl::parse(&format!("{url}{fragment} "))
+                .unwrap()
+                .unwrap();
+            with_checksum(url).map_err(|error| error.0)
+        };
         assert_eq!(
             parsed(&format!("#{hash}")),
-            Ok(Source::Url(url.to_owned(), Checksum::Blake3(hash)))
+            Ok(Source::Url(url.parse().unwrap(), Checksum::Blake3(hash)))
         );
         assert_eq!(
             parsed(&format!("#sha256={hash}")),
-            Ok(Source::Url(url.to_owned(), Checksum::Sha256(hash)))
+            Ok(Source::Url(url.parse().unwrap(), Checksum::Sha256(hash)))
         );
         for fragment in ["", "#", "#abab", "#sha256="] {
             assert!(
