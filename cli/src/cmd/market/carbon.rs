@@ -10,6 +10,8 @@ use mesh30k_api::routes;
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::operation::{Operation, RetireCredits, TransferCredits};
 use mesh30k_ledger::types::{CarbonMass, TimeMs};
+use serde::Serialize;
+use serde_json::{Map, Value};
 
 use self::report::Grouping;
 use crate::cmd::task::pending_payments;
@@ -216,7 +218,7 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
 
     let mut out = Output::new(&shown);
     if args.csv {
-        csv(&mut out, &shown)?;
+        out.lines(csv_text(&shown.uses)?.lines());
         out.note(report::source_note());
     } else if let Some(by) = args.by {
         out.lines(report::table_by(&shown, by));
@@ -241,28 +243,22 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     Ok(out)
 }
 
-fn csv(out: &mut Output, accounting: &CarbonTotals) -> Result<()> {
-    let mut titles: Option<Vec<String>> = None;
-    for row in &accounting.uses {
-        let value = serde_json::to_value(row)?;
-        let Some(fields) = value.as_object() else {
-            continue;
-        };
-
-        if titles.is_none() {
-            let names: Vec<String> = fields.keys().cloned().collect();
-            out.line(names.join(","));
-            titles = Some(names);
+/// Writes one line for each row, below a header. No cell has free text, which a spreadsheet could
+/// take for a formula. The `csv` crate cannot serialize flattened structs itself.
+fn csv_text(rows: &[impl Serialize]) -> Result<String> {
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    for (index, row) in rows.iter().enumerate() {
+        let fields: Map<String, Value> = serde_json::from_value(serde_json::to_value(row)?)?;
+        if index == 0 {
+            writer.write_record(fields.keys())?;
         }
-
-        let cells = fields.values().map(|value| match value {
-            serde_json::Value::String(text) => text.clone(),
-            serde_json::Value::Null => String::new(),
+        writer.write_record(fields.into_values().map(|value| match value {
+            Value::String(text) => text,
+            Value::Null => String::new(),
             other => other.to_string(),
-        });
-        out.line(cells.collect::<Vec<_>>().join(","));
+        }))?;
     }
-    Ok(())
+    Ok(String::from_utf8(writer.into_inner()?)?)
 }
 
 fn credits(session: &Session) -> Result<Output> {
@@ -296,4 +292,20 @@ fn credits(session: &Session) -> Result<Output> {
         out.line("The list is truncated; more accounts exist.");
     }
     Ok(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn csv_keeps_each_value_in_its_cell() {
+        let rows = [json!({"a": "x,\"y\"", "b": null, "c": u64::MAX})];
+        assert_eq!(
+            csv_text(&rows).unwrap(),
+            "a,b,c\n\"x,\"\"y\"\"\",,18446744073709551615\n"
+        );
+    }
 }

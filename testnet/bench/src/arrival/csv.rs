@@ -8,22 +8,23 @@ const HEADING: &str = "scenario,run,seed,strategy,target_p,class,enrolled,within
                        within_250ms,released,armed_by_t,promised,kept";
 
 /// Returns the counts of all runs as CSV.
-pub(super) fn csv(report: &ArrivalReport) -> String {
-    let lines = report.rows.iter().flat_map(|row| {
-        row.runs.iter().zip(1..).flat_map(move |(run, number)| {
-            run.report
-                .classes
-                .iter()
-                .map(move |(class, counts)| line(row, run, number, class, counts))
-        })
-    });
-    std::iter::once(HEADING.to_owned())
-        .chain(lines)
-        .map(|line| line + "\n")
-        .collect()
+pub(super) fn csv(report: &ArrivalReport) -> csv::Result<String> {
+    let mut text = Vec::new();
+    let mut writer = csv::Writer::from_writer(&mut text);
+    writer.write_record(HEADING.split(','))?;
+    for row in &report.rows {
+        for (run, number) in row.runs.iter().zip(1..) {
+            for (class, counts) in &run.report.classes {
+                writer.write_record(cells(row, run, number, class, counts))?;
+            }
+        }
+    }
+    writer.flush()?;
+    drop(writer);
+    Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-fn line(row: &Row, run: &Run, number: u32, class: &str, counts: &Counts) -> String {
+fn cells(row: &Row, run: &Run, number: u32, class: &str, counts: &Counts) -> Vec<String> {
     let c = counts;
     let samples = [
         c.enrolled,
@@ -37,9 +38,14 @@ fn line(row: &Row, run: &Run, number: u32, class: &str, counts: &Counts) -> Stri
         c.promised,
         c.kept,
     ];
-    let samples = samples.map(|value| value.to_string()).join(",");
-    format!(
-        "{},{number},{},{},{},{class},{samples}",
-        row.scenario, run.seed, row.strategy, row.target_p
-    )
+    let mut cells = vec![
+        row.scenario.to_string(),
+        number.to_string(),
+        run.seed.to_string(),
+        row.strategy.to_string(),
+        row.target_p.to_string(),
+        class.to_owned(),
+    ];
+    cells.extend(samples.map(|value| value.to_string()));
+    cells
 }

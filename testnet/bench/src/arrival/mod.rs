@@ -53,6 +53,9 @@ pub enum BenchError {
     /// A result could not be serialised.
     #[error("cannot serialise a result as JSON")]
     Form(#[from] serde_json::Error),
+    /// The counts could not be serialised.
+    #[error("cannot serialise the counts as CSV")]
+    Csv(#[from] ::csv::Error),
     /// A worker thread failed.
     #[error("run {0} ended without a result")]
     Lost(String),

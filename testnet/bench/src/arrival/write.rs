@@ -16,7 +16,7 @@ use super::report::ArrivalReport;
 pub fn write_all(report: &ArrivalReport, folder: &Path) -> Result<Vec<PathBuf>, BenchError> {
     let mut files = vec![
         ("arrival.json".to_owned(), serde_json::to_string(report)?),
-        ("arrival.csv".to_owned(), csv(report)),
+        ("arrival.csv".to_owned(), csv(report)?),
         ("arrival.md".to_owned(), markdown(report)),
     ];
     for (index, scenario) in report.scenarios().into_iter().enumerate() {
