@@ -514,7 +514,62 @@ fn escaped(path: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+    use std::thread;
+
+    use serde_json::json;
+
     use super::*;
+
+    /// Returns a client of a stand-in for Hugging Face, which lists `m-Q8_0.gguf` on a second page.
+    /// Only the token `secret` is valid, and reveals the checksums of `a/gated`.
+    fn hub(token: Option<&str>) -> Hub {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head: String = lines.take_while(|line| !line.is_empty()).collect();
+                let is_member = head.contains("Bearer secret");
+                let is_hidden = head.contains("/gated/") && !is_member;
+                let oid = if is_hidden { "*" } else { "a" }.repeat(64);
+                let page = |path: &str| json!([{ "path": path, "lfs": { "oid": oid, "size": 1 } }]);
+
+                let (status, body) = if head.contains("Bearer") && !is_member {
+                    ("401 Unauthorized", json!({}))
+                } else if head.contains("cursor=2") {
+                    ("200 OK", page("m-Q8_0.gguf"))
+                } else if head.contains("/tree/") {
+                    ("200 OK\r\nLink: <?cursor=2>; rel=\"next\"", page("m.txt"))
+                } else {
+                    ("200 OK", json!({ "sha": "c0ffee" }))
+                };
+                let response = format!("HTTP/1.1 {status}\r\nConnection: close\r\n\r\n{body}");
+                stream.write_all(response.as_bytes()).unwrap();
+            }
+        });
+        Hub {
+            token: token.map(str::to_owned),
+            ..Hub::anonymous(&endpoint, "log in".to_owned()).unwrap()
+        }
+    }
+
+    #[test]
+    fn all_pages_are_read_and_only_a_gated_repository_needs_a_valid_token() {
+        let hidden = "a/gated shows no SHA-256 checksum for m-Q8_0.gguf; log in";
+        for (repo, token, expected) in [
+            ("a/public", None, "hf:a/public/m-Q8_0.gguf"),
+            ("a/public", Some("expired"), "hf:a/public/m-Q8_0.gguf"),
+            ("a/gated", Some("secret"), "hf:a/gated/m-Q8_0.gguf"),
+            ("a/gated", None, hidden),
+            ("a/gated", Some("expired"), hidden),
+        ] {
+            let found = hub(token).find(&repo.parse().unwrap(), Projector::Automatic);
+            let said = found.map_or_else(|error| error.to_string(), |model| model.source);
+            assert_eq!(said, expected, "{token:?}");
+        }
+    }
 
     fn entries(files: &str) -> Vec<Entry> {
         files
