@@ -1,4 +1,4 @@
-"""A stand-in for an OpenAI-compatible model server. It needs only the standard library.
+"""A stand-in for llama.cpp's server, or for Ollama. It needs only the standard library.
 
 It prints `URL listens`, then answers with the tokens `w0 w1 w2 ...`. A prompt has one token per four bytes.
 Words in the last message of a request, or in --always, choose other behaviour:
@@ -35,10 +35,19 @@ parser.add_argument("--always", default="", help="behaviour of every request, su
 parser.add_argument("--script", type=open, help="answer each request with the next line of this file")
 parser.add_argument("--embeddings-only", action="store_true")
 parser.add_argument("--all-endpoints", action="store_true", help="also serve Anthropic messages and FIXED_ANSWERS")
+parser.add_argument("--ollama", action="store_true", help="describe models and read token limits as Ollama does")
 parser.add_argument("--record", action="store_true", help="keep all request bodies")
 options = parser.parse_args()
 models = options.model or ["stand-in"]
 stats = dict(requests=0, tokens=0, disconnects=0, active=0, active_max=0, connections=0, last="", bodies=[])
+# The first of these fields that a request has limits its answer.
+LIMIT_FIELDS = ("max_output_tokens", "max_tokens") if options.ollama else ("max_output_tokens", "max_completion_tokens", "max_tokens")
+OLLAMA_ANSWERS = {
+    "/v1/models": {"object": "list", "data": [{"id": it, "object": "model", "owned_by": "library"} for it in models]},
+    "/api/tags": {"models": [{"name": it, "model": it, "details": {}} for it in models]},
+    "/api/show": {"details": {"family": "llama"}, "capabilities": ["completion"], "model_info": {}},
+    "/api/ps": {"models": [{"name": it, "model": it, "context_length": options.context} for it in models]},
+}
 FIXED_ANSWERS = {
     "/v1/messages/count_tokens": ("application/json", '{"input_tokens": 3}'),
     "/v1/completions": ("application/json", '{"choices": [{"text": "completed", "finish_reason": "stop"}]}'),
@@ -116,8 +125,8 @@ class Generation:
 
     async def tokens(self):
         """Yields (field, value) at the token rate."""
-        limits = (self.request.get(name) for name in ("max_tokens", "max_completion_tokens", "max_output_tokens"))
-        limit, begun = min(filter(None, [*limits, options.context - self.prompt_tokens])), time.monotonic()
+        asked = next(filter(None, map(self.request.get, LIMIT_FIELDS)), options.context)
+        limit, begun = min(asked, options.context - self.prompt_tokens), time.monotonic()
         for token in self.planned():
             if self.is_at("stall"):
                 await asyncio.Future()
@@ -213,16 +222,20 @@ async def answer(path, headers, body, writer):
         return send_json(writer, {"status": "ok"})
     if options.api_key and (given := headers.get("authorization")) != f"Bearer {options.api_key}":
         raise Refusal(401, f"Invalid API Key: {given}", "authentication_error")
+    if options.ollama and path in OLLAMA_ANSWERS:
+        return send_json(writer, OLLAMA_ANSWERS[path])
     if path == "/v1/models":
         data = [{"id": it, "object": "model", "owned_by": "llamacpp", "meta": {"n_params": options.parameters}} for it in models]
         return send_json(writer, {"object": "list", "data": data})
-    if path == "/props":
+    if path == "/props" and not options.ollama:
         settings = {"n_ctx": options.stated_context or options.context}
         return send_json(writer, {"total_slots": options.slots, "default_generation_settings": settings})
     if path == "/v1/rerank" and "query" not in json.loads(body):
         # This is how the node asks llama.cpp whether it runs as a reranker.
         raise Refusal(501, "This server does not support reranking", "not_supported_error")
     method = {"/v1/chat/completions": "chat", "/v1/responses": "responses", "/v1/embeddings": "embeddings"}.get(path)
+    if options.all_endpoints and path == "/tokenize" and "content" not in json.loads(body):
+        return send_json(writer, {"tokens": []})
     if options.all_endpoints and path in FIXED_ANSWERS:
         stats["last"] = f"{headers['content-type']}\n{body.decode()}"
         kind, text = FIXED_ANSWERS[path]

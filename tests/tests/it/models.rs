@@ -129,7 +129,7 @@ fn llama_endpoints_answer(client: &Client) {
         ("/apply-template", "templated"),
     ] {
         assert_has(
-            &client.post(path, &json!({ "model": ANY })),
+            &client.post(path, &json!({ "model": ANY, "content": "a" })),
             &[answer, r#""cost_uftns":0"#],
         );
     }

@@ -7,10 +7,12 @@ use std::time::Duration;
 use std::{env, fs};
 
 use mesh30k_tests::cli::{Background, Shell};
+use mesh30k_tests::internet::{Internet, Machine};
 use mesh30k_tests::member::Member;
 use mesh30k_tests::stand_in::wait_for_servers;
 use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::wait_until;
+use serde_json::{Value, json};
 
 use super::START_MAX;
 
@@ -36,6 +38,10 @@ const QUESTION: Exchange = Exchange {
     model: "smollm2",
     prompt: "What is the capital of France?",
     answer: "Paris",
+};
+const OLLAMA_QUESTION: Exchange = Exchange {
+    model: "smollm2:latest",
+    ..QUESTION
 };
 
 /// A program that takes the prompt as its last argument.
@@ -118,25 +124,75 @@ fn every_client_gets_an_answer_from_llama_cpp() {
 #[ignore = "installs Codex, opencode and Ollama: make soak"]
 fn every_client_gets_an_answer_from_ollama() {
     let lab = Lab::start(&install_everything());
-    let shell = &lab.host.shell;
-    let server = Ollama(Some(
-        shell.paste("server", "OLLAMA_HOST=127.0.0.1:0 exec ollama serve"),
-    ));
-    let address = word_after(server.0.as_ref().unwrap(), "Listening on ");
-    let create =
-        format!("cp \"$SCRIPTS/Modelfile\" .\nOLLAMA_HOST={address} exec ollama create smollm2");
-    let created = shell.paste("create", &create).ended();
-    assert_eq!(created.code, Some(0), "{created:?}");
-    let question = Exchange {
-        model: "smollm2:latest",
-        ..QUESTION
+    let (_server, url) = Ollama::start(&lab.host.shell, "cp \"$SCRIPTS/Modelfile\" .");
+    let _agent = lab.attach(&OLLAMA_QUESTION, &url);
+    lab.complete(
+        &OLLAMA_QUESTION,
+        &[OPENAI, ANTHROPIC, PAGE, CODEX, OPENCODE],
+    );
+}
+
+#[test]
+#[ignore = "checks our assumptions about llama.cpp: make soak"]
+fn llama_cpp_keeps_limits_and_tokenises() {
+    let installed = install(&["clients.sh"]);
+    let mut internet = Internet::create();
+    let [site]: [Machine; 1] = internet.lan();
+    site.enter();
+    let lab = Lab::start(&installed);
+    let server = lab.host.shell.paste("server", LLAMA_SERVER);
+    let _agent = lab.attach(&QUESTION, &word_after(&server, "server is listening on "));
+    lab.keeps_limits(QUESTION.model, "exceeds the available context");
+
+    let tokenise = |field: &str| {
+        lab.post(
+            "tokenize",
+            &json!({ "model": QUESTION.model, field: "one two" }),
+        )
     };
-    let _agent = lab.attach(&question, &format!("http://{address}"));
-    lab.complete(&question, &[OPENAI, ANTHROPIC, PAGE, CODEX, OPENCODE]);
+    assert_eq!(
+        tokenise("content").unwrap()["tokens"]
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
+    let refusal = tokenise("prompt").unwrap_err();
+    assert!(refusal.contains("as `content`"), "{refusal}");
+}
+
+#[test]
+#[ignore = "checks our assumptions about Ollama: make soak"]
+fn ollama_keeps_limits() {
+    let installed = install(&["clients.sh", "soak-clients.sh"]);
+    let mut internet = Internet::create();
+    let [site]: [Machine; 1] = internet.lan();
+    site.enter();
+    let lab = Lab::start(&installed);
+    // The model has its own template, and Ollama's default context.
+    let modelfile = r"printf 'FROM installed/smollm2.gguf\nPARAMETER num_thread 1\n' >Modelfile";
+    let (_server, url) = Ollama::start(&lab.host.shell, modelfile);
+    let _agent = lab.attach(&OLLAMA_QUESTION, &url);
+    lab.keeps_limits(OLLAMA_QUESTION.model, "the prompt is too long");
 }
 
 /// Stops Ollama with SIGINT when it is dropped. After SIGKILL, its runner process would remain.
 struct Ollama(Option<Background>);
+
+impl Ollama {
+    /// Starts the server, and creates `smollm2` from the Modelfile that `script` writes. Also
+    /// returns the server's URL.
+    fn start(shell: &Shell, script: &str) -> (Self, String) {
+        let server = Self(Some(
+            shell.paste("server", "OLLAMA_HOST=127.0.0.1:0 exec ollama serve"),
+        ));
+        let address = word_after(server.0.as_ref().unwrap(), "Listening on ");
+        let create = format!("{script}\nOLLAMA_HOST={address} exec ollama create smollm2");
+        let created = shell.paste("create", &create).ended();
+        assert_eq!(created.code, Some(0), "{created:?}");
+        (server, format!("http://{address}"))
+    }
+}
 
 impl Drop for Ollama {
     fn drop(&mut self) {
@@ -189,6 +245,32 @@ impl Lab {
         let agent = self.host.shell.paste("attach", &command);
         wait_for_servers(&self.user.api().as_owner().unwrap(), model, 1);
         agent
+    }
+
+    fn post(&self, path: &str, request: &Value) -> Result<Value, String> {
+        let api = self.user.api().as_owner().unwrap();
+        api.post(&format!("/openai/{path}"), request)
+            .map_err(|error| error.to_string())
+    }
+
+    /// Checks that each kind of token limit ends an answer, and that a prompt which exceeds the
+    /// context is refused with the words `too_long`.
+    fn keeps_limits(&self, model: &str, too_long: &str) {
+        let chat = |prompt: &str, limit: &str| {
+            let messages = json!([{ "role": "user", "content": prompt }]);
+            let request =
+                json!({ "model": model, "messages": messages, "temperature": 0, limit: 5 });
+            self.post("v1/chat/completions", &request)
+        };
+
+        for limit in ["max_tokens", "max_completion_tokens"] {
+            let answer = chat("Tell me a long story", limit).unwrap();
+            assert_eq!(answer["usage"]["completion_tokens"], 5, "{limit}: {answer}");
+            assert_eq!(answer["choices"][0]["finish_reason"], "length", "{limit}");
+        }
+
+        let refusal = chat(&"word ".repeat(10_000), "max_tokens").unwrap_err();
+        assert!(refusal.contains(too_long), "{refusal}");
     }
 
     #[track_caller]
@@ -252,9 +334,13 @@ fn with_tools(shell: Shell, installed: &Path) -> Shell {
         .with("no_proxy", "127.0.0.1,localhost")
 }
 
-/// Installs the programs of all these tests, and returns the directory of `.tools/clients.sh`.
 fn install_everything() -> PathBuf {
-    for name in ["clients.sh", "browser.sh", "soak-clients.sh"] {
+    install(&["clients.sh", "browser.sh", "soak-clients.sh"])
+}
+
+/// Runs these scripts in `.tools`, and returns the directory of `.tools/clients.sh`.
+fn install(scripts: &[&str]) -> PathBuf {
+    for name in scripts {
         let script = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../.tools")
             .join(name);

@@ -119,7 +119,10 @@ fn one_command_starts_a_node_downloads_a_model_and_answers() {
 #[test]
 fn init_offers_the_background_and_ask_offers_ollama() {
     let site = tempfile::tempdir().unwrap();
-    let ollama = StandIn::start(&Shell::new(site.path()), "--model tiny:1b --always '#name'");
+    let ollama = StandIn::start(
+        &Shell::new(site.path()),
+        "--ollama --model tiny:1b --always '#name'",
+    );
     let machine = Machine::new(&[("OLLAMA_HOST", ollama.url.as_str())]);
 
     // The node must outlive this terminal.

@@ -1,6 +1,7 @@
 """A stand-in for Hugging Face. It also writes `tiny.gguf`, and a `llama-server` that runs `stand_in.py`.
 
-Every repository has the same two files, and needs the token `secret`. The first download of a file breaks in the middle.
+Every repository has the same two models and a draft model, and is gated: anyone can list it, but only the token `secret` shows its
+checksums and opens its files. A listing has pages of two files. The first download of a file breaks in the middle.
 The repository `lab/damaged` delivers wrong bytes. Each download is printed.
 `lab/large` instead has a split model and a projector, which are also written to `large/`. `lab/stalled` has the same
 files, but never answers a request for the rest of a file.
@@ -98,7 +99,8 @@ def gguf(values, architecture=b"llama", **split):
     return header + bytes(-len(header) % 32 + 4 * values)
 
 
-FILES = {"Tiny-Q4_K_M.gguf": gguf(500_000), "Tiny-Q8_0.gguf": gguf(600_000)}
+PAGE_FILES = 2
+FILES = {"mtp-Tiny-Q8_0.gguf": gguf(1_000), "Tiny-Q4_K_M.gguf": gguf(500_000), "Tiny-Q8_0.gguf": gguf(600_000)}
 LARGE = {
     "Q4_K_M/Large-Q4_K_M-00001-of-00002.gguf": gguf(500_000, no=0, count=2, tensors_count=2),
     "Q4_K_M/Large-Q4_K_M-00002-of-00002.gguf": gguf(300_000, no=1, count=2, tensors_count=2),
@@ -109,15 +111,15 @@ LARGE = {
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         files = LARGE if "/large/" in self.path or "/stalled/" in self.path else FILES
+        has_access = self.headers["Authorization"] == "Bearer secret"
         if self.path.startswith("/release"):
             self.release()
-        elif self.headers["Authorization"] != "Bearer secret":
-            self.reply(401, b"")
         elif "/tree/c0ffee" in self.path:
-            lfs = {path: {"oid": hashlib.sha256(data).hexdigest(), "size": len(data)} for path, data in files.items()}
-            self.reply(200, json.dumps([{"path": path, "lfs": lfs[path]} for path in files]).encode())
+            self.list(files, has_access)
         elif self.path.startswith("/api/models/"):
-            self.reply(200, json.dumps({"sha": "c0ffee", "cardData": {"license": "apache-2.0"}}).encode())
+            self.reply(200, json.dumps({"sha": "c0ffee", "gated": "auto", "cardData": {"license": "apache-2.0"}}).encode())
+        elif not has_access:
+            self.reply(401, b"")
         else:
             data = files[self.path.split("/resolve/c0ffee/")[1]]
             if start := self.headers["Range"]:
@@ -129,6 +131,16 @@ class Handler(http.server.BaseHTTPRequestHandler):
             else:
                 print("download", self.path, flush=True)
                 self.reply(200, data[: len(data) // 2], len(data))
+
+    def list(self, files: dict[str, bytes], has_access: bool) -> None:
+        listing, _, cursor = self.path.partition("&cursor=")
+        end = int(cursor or 0) + PAGE_FILES
+        page = [
+            {"path": path, "lfs": {"oid": hashlib.sha256(data).hexdigest() if has_access else "*" * 64, "size": len(data)}}
+            for path, data in [*files.items()][end - PAGE_FILES : end]
+        ]
+        link = f'<http://{self.headers["Host"]}{listing}&cursor={end}>; rel="next"' if end < len(files) else None
+        self.reply(200, json.dumps(page).encode(), link=link)
 
     def release(self):
         if self.headers["Authorization"]:
@@ -142,8 +154,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
             print("download", self.path, flush=True)
             self.reply(200, ARCHIVE)
 
-    def reply(self, status, body, length=None):
+    def reply(self, status, body, length=None, link=None):
         self.send_response(status)
+        if link:
+            self.send_header("Link", link)
         self.send_header("Content-Length", str(length or len(body)))
         self.end_headers()
         self.wfile.write(body)

@@ -135,6 +135,47 @@ fn ordinary_user_runs_images_without_a_route_to_the_registry() {
     );
 }
 
+#[test]
+#[ignore = "checks our reading of an index against skopeo's: make soak"]
+fn index_yields_the_same_build_as_with_skopeo() {
+    let mut internet = Internet::create();
+    let [site]: [Machine; 1] = internet.lan();
+    site.enter();
+    let mut user = machine("ana");
+    let home = user.shell.home().display().to_string();
+    user.shell = user
+        .shell
+        .with("REGISTRY_AUTH_FILE", &format!("{home}/auth.json"))
+        .with("XDG_CACHE_HOME", &format!("{home}/cache"))
+        .with("R", REGISTRY);
+    let serve = format!("exec python3 -B '{REGISTRY_SCRIPT}' ../registry 5000 indexes 2>&1");
+    let registry = start(&user, "registry", &serve);
+    user.start("init", "lab --native-jobs all");
+    user.wait_ready();
+    registry.wait_for("listening on");
+    ok(
+        &user,
+        &format!("skopeo login --tls-verify=false --username ana --password {PASSWORD} $R"),
+    );
+
+    let name_in = |image: &str| ok(&user, &format!("mesh30k run --image {image} -- cat /name"));
+    for (image, expected) in [("levels", "plain"), ("unstated", "unstated")] {
+        assert_eq!(name_in(&format!("$R/{image}")), expected);
+
+        let copy = "skopeo copy --quiet --src-tls-verify=false";
+        ok(
+            &user,
+            &format!("{copy} docker://$R/{image} oci-archive:{image}.tar"),
+        );
+        assert_eq!(name_in(&format!("{image}.tar")), expected);
+    }
+
+    // The refusal ends with a name that works.
+    let run = "mesh30k run --image $R/tuned -- id";
+    let refusal = exits(&user, MESH_FAILED, run, &["not every processor"]).stderr;
+    assert_eq!(name_in(refusal.split_whitespace().last().unwrap()), "tuned");
+}
+
 fn layers_travel_once(laptop: &Member, host_site: &Machine, registry: &Background) {
     let received_for = |name: &str, pulled: &str| {
         let before_bytes = host_site.received_bytes();

@@ -1,6 +1,6 @@
 """Builds container images from this machine's programs, and serves them with docker-registry on loopback.
 
-`registry.py DIR PORT` writes the images of images.rs into DIR, and becomes a registry that needs a login.
+`registry.py DIR PORT [indexes]` writes the images of images.rs into DIR, and becomes a registry that needs a login.
 """
 
 import gzip
@@ -123,6 +123,21 @@ class Registry:
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
 
+def add_indexes(registry: Registry, base: bytes) -> None:
+    """Adds indexes that have a build for the newest processors, or that state no platform."""
+
+    def build(repository: str, name: str) -> dict:
+        descriptor = registry.add_image(repository, [base, layer({"name": name.encode()})])
+        if name == "tuned":
+            descriptor["platform"]["variant"] = "v4" if OWN == "amd64" else "v9"
+        if name == "unstated":
+            del descriptor["platform"]
+        return descriptor
+
+    for repository, names in {"levels": ["tuned", "plain"], "tuned": ["tuned"], "unstated": ["unstated"]}.items():
+        registry.add_manifest(repository, "index.v1+json", {"manifests": [build(repository, name) for name in names]})
+
+
 def main():
     registry = Registry(sys.argv[1], int(sys.argv[2]))
     closed = {"closed/file": b"", "closed": 0}
@@ -143,6 +158,9 @@ def main():
     os.truncate(registry.last_layer, 1 << 15)
     registry.add_image("forged", [base, layer({"name": b"honest\n"})])
     registry.last_layer.write_bytes(gzip.compress(layer({"name": b"forged\n"}), 1))
+
+    if sys.argv[3:] == ["indexes"]:
+        add_indexes(registry, base)
 
     (registry.folder / "logins").write_text(LOGIN)
     command = registry.command(auth={"htpasswd": {"realm": "lab", "path": str(registry.folder / "logins")}})

@@ -9,12 +9,48 @@ use std::{env, fs, thread};
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::guide::{block, section};
+use mesh30k_tests::internet::{Internet, Machine};
 use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 const PAGE: &str = include_str!("../../../../docs/guides/plans.md");
 const FORM: &str =
     r#"<form method="post" action="/signup"><input name="email"><button>Sign up</button></form>"#;
+/// Runs `current_server.py` without `initialize`. The SDK keeps to the protocol version of its
+/// first request, so it gets one of version 2026-07-28, whose answer is dropped.
+const CURRENT_SERVER: &str = r#"
+meta='"io.modelcontextprotocol/protocolVersion":"2026-07-28","io.modelcontextprotocol/clientCapabilities":{}'
+first='{"jsonrpc":"2.0","id":"first","method":"server/discover","params":{"_meta":{'$meta'}}}'
+{ echo "$first"; cat; } | "$1" current_server.py | grep --line-buffered -v '"first"'
+"#;
+
+#[test]
+#[ignore = "checks our assumptions about the MCP SDK: make soak"]
+fn sdk_server_without_initialize_attaches_and_announces_a_tool() {
+    let python = installed("clients").join("python/bin/python");
+    let mut internet = Internet::create();
+    let [site]: [Machine; 1] = internet.lan();
+    site.enter();
+    let home = tempfile::tempdir().unwrap();
+    let server = include_str!("current_server.py");
+    fs::write(home.path().join("current_server.py"), server).unwrap();
+    fs::write(home.path().join("server.sh"), CURRENT_SERVER).unwrap();
+    let (shell, _node) = init(home.path());
+    let attach = format!(
+        "exec mesh30k agent attach --mcp -- sh server.sh '{}'",
+        python.display()
+    );
+    let agent = shell.paste("attach", &attach);
+    agent.wait_for("is ready");
+
+    let call = |tool: &str| {
+        let input = format!(r#"{{"tool": "{tool}", "arguments": {{}}}}"#);
+        shell.script_ok(&format!("mesh30k run current --text '{input}'"))
+    };
+    assert_eq!(call("learn").trim(), "speaks 2026-07-28");
+    shell.wait_for_output("plan actions", "current.greet");
+    assert_eq!(call("greet").trim(), "good morning");
+}
 
 #[test]
 fn tools_run_only_as_approved_and_never_twice() {
