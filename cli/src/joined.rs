@@ -283,7 +283,12 @@ impl JoinedNode {
     /// Returns the API address, or an error if the node is stopped. Another network's node may have
     /// taken a stopped node's port.
     pub(crate) fn reachable_api(self) -> Result<String, StoppedError> {
-        let stopped = || StoppedError(self.folder.path().to_owned(), self.folder.start_command());
+        let stopped = || {
+            StoppedError(
+                self.folder.path().to_owned(),
+                self.folder.start_command().to_string(),
+            )
+        };
         self.folder
             .holder()
             .map(|_| self.api.to_string())

@@ -38,7 +38,6 @@ mod say;
 mod screen;
 mod sending;
 mod session;
-mod shell;
 mod signal;
 mod spreadsheet;
 mod time_zone;

@@ -12,6 +12,7 @@ use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::ChainId;
 use mesh30k_membership::probe::socket_of;
 use mesh30k_node::data_format;
+use mesh30k_text::CommandLine;
 use serde::{Deserialize, Serialize};
 
 use crate::exit::UsageError;
@@ -51,11 +52,11 @@ impl NodeDir {
     }
 
     /// Returns the command that starts this node.
-    pub(crate) fn start_command(&self) -> String {
+    pub(crate) fn start_command(&self) -> CommandLine {
         if self.dir.join(NETWORK_FILE).exists() && self.config == self.dir.join(CONFIG_FILE) {
-            format!("mesh30k join --dir {}", self.dir.display())
+            CommandLine::new("mesh30k join --dir").path(&self.dir)
         } else {
-            format!("mesh30k node run --config {}", self.config.display())
+            CommandLine::new("mesh30k node run --config").path(&self.config)
         }
     }
 

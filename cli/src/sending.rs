@@ -7,8 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use mesh30k_client::blobs::{LocalTree, Selection};
 use mesh30k_client::manifest::{Decisions, Manifest, Reason, Scope};
-
-use crate::shell::quote_if_needed;
+use mesh30k_text::CommandLine;
 
 /// Maximum number of paths that an error names.
 const SHOWN_MAX: usize = 12;
@@ -93,13 +92,15 @@ pub(crate) fn refuse_omissions(
 }
 
 /// Returns `option` with each of `values`, for a shell.
-pub(crate) fn options(option: &str, values: &[impl AsRef<Path>]) -> String {
-    let words = values.iter().map(|value| {
+pub(crate) fn options(option: &'static str, values: &[impl AsRef<Path>]) -> CommandLine {
+    values.iter().fold(CommandLine::default(), |words, value| {
         let value = value.as_ref().to_string_lossy();
-        let separator = if value.starts_with('-') { '=' } else { ' ' };
-        format!("{option}{separator}{}", quote_if_needed(&value))
-    });
-    Vec::from_iter(words).join(" ")
+        if value.starts_with('-') {
+            words.arg(format!("{option}={value}"))
+        } else {
+            words.words(option).arg(&*value)
+        }
+    })
 }
 
 #[cfg(test)]
@@ -116,7 +117,7 @@ mod tests {
 
         let error = SendArgs::default().list_blob(dir.path()).unwrap_err();
         let advice = options("--send", &[".env", ".git"].map(|it| dir.path().join(it)));
-        assert!(error.to_string().contains(&advice), "{error}");
+        assert!(error.to_string().contains(&advice.to_string()), "{error}");
 
         let decided = SendArgs {
             send: vec![dir.path().join(".env")],

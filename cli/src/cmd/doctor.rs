@@ -170,7 +170,7 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
     let mut source = config.genesis()?.chain.to_string();
     let mut findings = Vec::new();
     let facts = Facts {
-        start_command: folder.start_command(),
+        start_command: folder.start_command().to_string(),
         ..Facts::gather(&config)?
     };
 

@@ -20,6 +20,7 @@ use mesh30k_publisher::host::{Host, PUBLIC_PORT, set_pages};
 use mesh30k_publisher::seat_token::SeatToken;
 use mesh30k_publisher::service::{PUBLISH_KEY, dual_stack_wildcard};
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_text::CommandLine;
 
 use super::join::Launch;
 use super::network::test_network::{chain_of, found};
@@ -315,9 +316,10 @@ fn run_node(
     network: &NetworkFile,
     endpoints: &Endpoints,
 ) -> Result<Output> {
-    let url = format!(
-        "{}{NETWORK_FILE}#{}",
-        endpoints.url,
+    // Inside a word, `#` needs no quotes.
+    let join = format!(
+        "{}#{}",
+        CommandLine::new("mesh30k join").arg(format!("{}{NETWORK_FILE}", endpoints.url)),
         network.fingerprint_fragment()
     );
 
@@ -334,7 +336,7 @@ fn run_node(
 
     let mut lines = vec![
         "\nAnyone can join with:".to_owned(),
-        format!("  mesh30k join {url}"),
+        format!("  {join}"),
         "To add validators, run one of these secret commands on each of at least two servers."
             .to_owned(),
         format!("Each works once, until {expires} or the next launch:"),
@@ -342,12 +344,12 @@ fn run_node(
     lines.extend(
         tokens
             .iter()
-            .map(|token| format!("  mesh30k join {url} --validator {token}")),
+            .map(|token| format!("  {join} --validator {token}")),
     );
     lines.push("To keep this node running after logout and reboot:".to_owned());
     lines.push(format!(
-        "  mesh30k node service install --dir {}",
-        folder.path().display()
+        "  {}",
+        CommandLine::new("mesh30k node service install --dir").path(folder.path())
     ));
     lines.push(format!("The status page is at {}", endpoints.url));
 

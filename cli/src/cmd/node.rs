@@ -35,6 +35,7 @@ use mesh30k_node::{Node as RunningNode, Progress, data_format};
 use mesh30k_runtime::output::flush_log;
 use mesh30k_runtime::{priority, telemetry};
 use mesh30k_terminal::sentence;
+use mesh30k_text::CommandLine;
 use serde::Serialize;
 use serde_json::json;
 
@@ -345,9 +346,10 @@ impl InitArgs {
 
         let folder = NodeDir::of(self.node.dir.as_deref(), network.genesis().chain)?;
         let config = folder.config_file();
+        let start = CommandLine::new("mesh30k node run --config").path(&config);
         if config.exists() {
             bail!(
-                "{} already exists; run the node with `mesh30k node run --config {0}`",
+                "{} already exists; run the node with `{start}`",
                 config.display()
             );
         }
@@ -361,7 +363,7 @@ impl InitArgs {
         out.line(format!("account {account}"));
         out.line(format!("peer id {peer}"));
         out.line(format!("created {config}"));
-        out.line(format!("run it: mesh30k node run --config {config}"));
+        out.line(format!("run it: {start}"));
         Ok(out)
     }
 }

@@ -5,6 +5,7 @@ use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::status::Status;
 use mesh30k_home::config::NetworkFile;
 use mesh30k_publisher::mirrors::download;
+use mesh30k_text::CommandLine;
 
 use super::checks::is_connected;
 
@@ -42,6 +43,6 @@ pub(crate) fn check(known: &NetworkFile) -> Option<Finding> {
         Severity::Fail
             .of(Kind::Network, cause)
             .with_remedy(remedy)
-            .with_command(format!("mesh30k join {url}")),
+            .with_command(CommandLine::new("mesh30k join").arg(url).to_string()),
     )
 }

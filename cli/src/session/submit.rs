@@ -10,6 +10,7 @@ use mesh30k_client::wallet::FINAL_TIMEOUT;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_terminal::or_dash;
+use mesh30k_text::CommandLine;
 use serde_json::json;
 
 use super::{Session, WriteMode};
@@ -184,8 +185,9 @@ impl Session {
         ));
         out.hint(file.progress());
         out.hint(format_args!(
-            "Run `mesh30k wallet tx sign {shown}` for each key, then \
-             `mesh30k wallet tx submit {shown}`."
+            "Run `{}` for each key, then `{}`.",
+            CommandLine::new("mesh30k wallet tx sign").path(path),
+            CommandLine::new("mesh30k wallet tx submit").path(path)
         ));
         Ok(out)
     }

@@ -15,6 +15,7 @@ use mesh30k_models_core::calls::{MODEL_ID_BYTES_MAX, agent_name_of, is_virtual};
 use mesh30k_runner::program::Program;
 use mesh30k_runner::tools::ToolServer;
 use mesh30k_terminal::read_text;
+use mesh30k_text::CommandLine;
 use mesh30k_types::agent_name::AgentName;
 
 use super::definition::{Definition, TIMEOUT_S, TIMEOUT_S_MAX};
@@ -281,10 +282,9 @@ fn attach_manual(session: &Session, name: AgentName, definition: &Definition) ->
     let row = owner.call(routes::AGENT.at(&name))?;
     trial::wait_listed(&owner, &row)?;
 
-    let exports = format!(
-        "export MESH30K_API={} TOKEN={}",
-        owner.base(),
-        attached.token
-    );
+    let exports = CommandLine::new("export")
+        .variable("MESH30K_API", owner.base())
+        .variable("TOKEN", &attached.token)
+        .to_string();
     Ok(Output::new(&attached).with_line(exports))
 }

@@ -17,6 +17,7 @@ use mesh30k_models_core::calls::{ModelInfo, agent_name_of};
 use mesh30k_runner::program::Program;
 use mesh30k_runtime::private_file;
 use mesh30k_terminal::read_text;
+use mesh30k_text::CommandLine;
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
@@ -318,8 +319,9 @@ impl Definition {
                     .is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o004 != 0)
                 {
                     note(format_args!(
-                        "Other users can read {0}; run `chmod 600 {0}`.",
-                        file.display()
+                        "Other users can read {}; run `{}`.",
+                        file.display(),
+                        CommandLine::new("chmod 600").path(file)
                     ));
                 }
                 read_text(file, API_KEY_BYTES_MAX)?

@@ -13,6 +13,7 @@ use mesh30k_client::{ApiClient, Liveness, REQUEST_TIMEOUT};
 use mesh30k_models::serving::Settings;
 use mesh30k_models::upstream::Found;
 use mesh30k_models_core::calls::{AUTO, COUNCIL};
+use mesh30k_text::CommandLine;
 
 use crate::cmd::model::StarterModel;
 use crate::cmd::node::background::{BackgroundNode, WAIT_MS, wait_until};
@@ -194,14 +195,11 @@ fn choose_model_command(session: &Session, pool: &Pool) -> Result<Vec<String>> {
 }
 
 fn attach_command(model: &str, server: Option<&str>) -> Vec<String> {
-    let mut words = vec![
-        "agent".to_owned(),
-        "attach".to_owned(),
-        format!("--model={model}"),
-        "--save".to_owned(),
-    ];
-    words.extend(server.map(|server| format!("--server={server}")));
-    words
+    let mut words = vec!["agent", "attach", "--model", model, "--save"];
+    if let Some(server) = server {
+        words.extend(["--server", server]);
+    }
+    words.into_iter().map(str::to_owned).collect()
 }
 
 /// Returns Ollama's address, given the value of its own variable `OLLAMA_HOST`.
@@ -230,7 +228,7 @@ fn lists_model(session: &Session) -> Result<bool> {
 
 /// Formats a command for a message, in backticks.
 fn command_text(arguments: &[String]) -> String {
-    format!("`mesh30k {}`", arguments.join(" "))
+    format!("`{}`", CommandLine::new("mesh30k").args(arguments))
 }
 
 /// Runs this program with `arguments`. Its progress and its error go to stderr.

@@ -7,6 +7,7 @@ use mesh30k_api::routes;
 use mesh30k_api::tuning::{DayRow, Draft, WatchedMetric};
 use mesh30k_ledger::features::governance::{Canary, ProposalKind};
 use mesh30k_terminal::{count, or_dash};
+use mesh30k_text::CommandLine;
 
 use super::proposing::Details;
 use crate::exit::RefusedError;
@@ -181,7 +182,7 @@ fn write_days(
 /// Returns the `gov propose` command for a draft, or `None` if the draft changes no parameter.
 fn command(draft: &Draft, key: &str) -> Option<String> {
     let (changes, options) = match &draft.kind {
-        ProposalKind::Parameter(changes) => (changes, String::new()),
+        ProposalKind::Parameter(changes) => (changes, CommandLine::default()),
         ProposalKind::Canary(Canary {
             changes,
             sectors,
@@ -195,29 +196,29 @@ fn command(draft: &Draft, key: &str) -> Option<String> {
                 .collect::<Vec<_>>()
                 .join(",");
             let hours = duration_ms.div_ceil(3_600_000);
-            (
-                changes,
-                format!(
-                    " --canary {sectors} --metric {metric} --bound {bound} --duration {hours}h"
-                ),
-            )
+            let options = CommandLine::new("--canary")
+                .arg(sectors)
+                .words("--metric")
+                .arg(metric.to_string())
+                .words("--bound")
+                .arg(bound.to_string())
+                .words("--duration")
+                .arg(format!("{hours}h"));
+            (changes, options)
         }
         _ => return None,
     };
 
-    let changes: Vec<String> = changes
+    let changes = changes
         .iter()
-        .map(|change| format!("{}={}", change.parameter, change.value))
-        .collect();
-    let [title, description] = [&draft.title, &draft.description].map(|text| double_quoted(text));
-    Some(format!(
-        "mesh30k gov propose parameters {title} {}{options} --description {description} --key \
-         {key}",
-        changes.join(" ")
-    ))
-}
-
-/// Quotes text for a shell. Drops the characters that a shell would interpret inside double quotes.
-fn double_quoted(text: &str) -> String {
-    format!("\"{}\"", text.replace(['"', '$', '`', '\\', '!'], ""))
+        .map(|change| format!("{}={}", change.parameter, change.value));
+    let command = CommandLine::new("mesh30k gov propose parameters")
+        .arg(&draft.title)
+        .args(changes)
+        .append(&options)
+        .words("--description")
+        .arg(&draft.description)
+        .words("--key")
+        .arg(key);
+    Some(command.to_string())
 }

@@ -17,6 +17,7 @@ use mesh30k_membership::probe::place_of;
 use mesh30k_publisher::seat_token::SeatToken;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::sentence;
+use mesh30k_text::CommandLine;
 
 use super::progress::{Progress, ProgressAction};
 use super::screen::Screen;
@@ -219,8 +220,8 @@ impl ProgressReporter {
             (String::new(), String::new())
         } else {
             (
-                format!(" --api {}", client.base()),
-                format!(" --dir {}", self.folder.path().display()),
+                format!(" {}", CommandLine::new("--api").arg(client.base())),
+                format!(" {}", CommandLine::new("--dir").path(self.folder.path())),
             )
         };
 

@@ -11,6 +11,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_models::files::{
     FileSet, Header, ModelListing, description, parts_of, stem, valid_name,
 };
+use mesh30k_text::CommandLine;
 use mesh30k_types::blob::{BlobRef, Tree};
 
 use super::check::open_set;
@@ -344,7 +345,10 @@ pub(super) fn from_hub(session: &Session, address: &str) -> Result<String> {
     };
 
     // The errors advise options that only `model add` has.
-    let failure = || format!("`mesh30k model add {}` failed", model.source);
+    let failure = || {
+        let command = CommandLine::new("mesh30k model add").arg(&model.source);
+        format!("`{command}` failed")
+    };
     let name = args.name_of(&model.source).with_context(failure)?;
     drop(args.run(session).with_context(failure)?);
     Ok(name)

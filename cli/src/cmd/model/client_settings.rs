@@ -1,10 +1,9 @@
 //! The shell commands that point a client program at the gateway.
 
 use clap::ValueEnum;
+use mesh30k_text::CommandLine;
 use serde::Serialize;
 use serde_json::json;
-
-use crate::shell;
 
 /// The provider's name in the configuration of Codex and opencode.
 const PROVIDER: &str = "mesh30k";
@@ -142,11 +141,12 @@ fn codex_function(base: &str, connection: &Connection) -> String {
             .map(|tokens| format!("model_context_window={tokens}")),
     );
 
-    let options: Vec<String> = settings
+    let codex = settings
         .iter()
-        .map(|setting| format!("-c {}", quoted(setting)))
-        .collect();
-    format!(r#"codex_mesh() {{ codex {} "$@"; }}"#, options.join(" "))
+        .fold(CommandLine::new("codex"), |command, setting| {
+            command.words("-c").arg(setting)
+        });
+    format!(r#"codex_mesh() {{ {codex} "$@"; }}"#)
 }
 
 fn opencode_config(base: &str, connection: &Connection) -> String {
@@ -170,14 +170,8 @@ fn opencode_config(base: &str, connection: &Connection) -> String {
         .to_string()
 }
 
-fn export(name: &str, value: &str) -> String {
-    format!("export {name}={}", quoted(value))
-}
-
-/// Quotes a word for a shell. Backslashes stay outside the quotes, because fish interprets them
-/// inside.
-fn quoted(word: &str) -> String {
-    Vec::from_iter(word.split('\\').map(shell::quote)).join(r"\\")
+fn export(name: &'static str, value: &str) -> String {
+    CommandLine::new("export").variable(name, value).to_string()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::market::Listing;
 use mesh30k_ledger::operation::{MAX_PARENTS_PPM, Parent};
 use mesh30k_terminal::count;
+use mesh30k_text::CommandLine;
 
 use super::stored;
 use crate::exit::UsageError;
@@ -75,9 +76,10 @@ impl Provenance {
         let old_ppm = old.terms.royalty_ppm;
         if *self == Self::default() && (old_ppm > 0 || !old.payees.is_empty()) {
             let name = &old.terms.title;
+            let show = CommandLine::new("mesh30k market show").arg(name);
             bail!(UsageError(format!(
                 "{name} has a royalty of {} and {}, and a new file's terms cannot be added later; see \
-                 them with `mesh30k market show {name}`, and repeat --royalty and --derived-from, \
+                 them with `{show}`, and repeat --royalty and --derived-from, \
                  or drop them with --royalty 0%",
                 percent(old_ppm),
                 count(old.payees.len(), "ancestor")

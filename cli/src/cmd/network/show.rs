@@ -6,6 +6,7 @@ use std::path::Path;
 use mesh30k_home::config::NetworkFile;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_terminal::{count, or_dash};
+use mesh30k_text::CommandLine;
 use serde_json::json;
 
 use super::power;
@@ -18,11 +19,12 @@ use crate::units::ftns;
 pub(super) fn progress(file: &NetworkFile, path: &Path) -> Output {
     let mut out = Output::new(&summary(file));
     heading(&mut out, file);
+    let sign = CommandLine::new("mesh30k network sign").path(path);
     let path = path.display();
     let next = match power::check(file.description()) {
         Err(lack) => format!("Not complete: {lack}."),
         Ok(()) if file.verify_signatures().is_ok() => format!("{path} is ready to be published."),
-        Ok(()) => format!("Next, an operator runs: mesh30k network sign {path} --key NAME"),
+        Ok(()) => format!("Next, an operator runs: {sign} --key NAME"),
     };
     out.line("");
     out.lines(mesh30k_terminal::wrap(&next, "", 80));

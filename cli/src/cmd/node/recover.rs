@@ -11,6 +11,7 @@ use mesh30k_home::config::Config;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_node::data_format;
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_text::CommandLine;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -174,12 +175,11 @@ impl Step {
                 let mut out =
                     Output::new(&json!({ "height": tip.height, "epoch": epoch, "round": round }));
                 out.line(format!(
-                    "this node will resume after block {} in epoch {}, round {}; start it: mesh30k \
-                     node run --config {}",
+                    "this node will resume after block {} in epoch {}, round {}; start it: {}",
                     tip.height,
                     epoch,
                     round,
-                    node.place.config_file()?.display()
+                    CommandLine::new("mesh30k node run --config").path(node.place.config_file()?)
                 ));
                 Ok(out)
             }
@@ -226,8 +226,9 @@ impl OrderArgs {
         let mut out = Output::new(&unsigned);
         out.lines(describe(order));
         out.line(format!(
-            "written to {}; next: mesh30k node recover sign {0}",
-            self.out.display()
+            "written to {}; next: {}",
+            self.out.display(),
+            CommandLine::new("mesh30k node recover sign").path(&self.out)
         ));
         Ok(out)
     }
@@ -272,9 +273,9 @@ fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
 
     let mut out = Output::new(&signed);
     out.line(format!(
-        "{} signatures; once there are enough, run on every node: mesh30k node recover apply {}",
+        "{} signatures; once there are enough, run on every node: {}",
         signed.signatures.len(),
-        file.display()
+        CommandLine::new("mesh30k node recover apply").path(file)
     ));
     Ok(out)
 }

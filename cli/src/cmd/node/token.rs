@@ -10,6 +10,7 @@ use mesh30k_api::tokens::{CallSettings, JobRights, TokenAnswer, TokenRequest};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_terminal::{count, or_dash};
+use mesh30k_text::CommandLine;
 use mesh30k_types::agent_name::AgentName;
 
 use crate::cmd::task::quantity::parse_bytes;
@@ -205,7 +206,8 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
         out.hint(format_args!(
             "Send it to {name}, who runs this once on this machine and pastes the token:"
         ));
-        out.hint(format_args!("  mesh30k node token use {}", owner.base()));
+        let command = CommandLine::new("mesh30k node token use").arg(owner.base());
+        out.hint(format_args!("  {command}"));
     }
     Ok(out)
 }
@@ -224,7 +226,8 @@ fn save(session: &Session, url: &str) -> Result<Output> {
 
     if session.has_testnet() || JoinedNode::find().is_some() {
         out.note(format_args!(
-            "Your own node remains the default. To use the other one, set MESH30K_API={api}"
+            "Your own node remains the default. To use the other one, set {}",
+            CommandLine::default().variable("MESH30K_API", api)
         ));
     } else {
         out.hint("Try `mesh30k run -- hostname`. To log out, delete the file.");

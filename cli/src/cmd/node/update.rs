@@ -15,6 +15,7 @@ use clap::Args;
 use mesh30k_client::fetch::{fetch, fetch_text};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_text::CommandLine;
 use minisign_verify::PublicKey;
 use semver::Version;
 use serde::Serialize;
@@ -151,9 +152,8 @@ impl Outcome {
             }
             Self::Downloaded { path } => format!(
                 "Downloaded and verified the package for {newest}. Install it, then restart the \
-                 node:\n  \
-                 sudo dpkg --install {}",
-                path.display()
+                 node:\n  {}",
+                CommandLine::new("sudo dpkg --install").path(path)
             ),
             Self::Installed { path } => format!(
                 "Verified and installed {newest}: {}\n\

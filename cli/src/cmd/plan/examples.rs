@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::compile;
+use mesh30k_text::CommandLine;
 use serde_json::json;
 
 use crate::exit::UsageError;
@@ -81,15 +82,13 @@ impl Example {
 
     /// Returns the command that runs a copy in `folder`. A file that is named like a parameter has
     /// a value for it. A script that is named like the example runs the plan itself.
-    fn command(&self, folder: &Path) -> String {
+    fn command(&self, folder: &Path) -> CommandLine {
         let script = format!("{}.sh", self.name);
         if self.files.iter().any(|(file, _)| *file == script) {
-            return format!("sh {}", folder.join(script).display());
+            return CommandLine::new("sh").path(folder.join(script));
         }
-        let mut command = format!(
-            "mesh30k plan run {}",
-            folder.join(format!("{}.plan", self.name)).display()
-        );
+        let mut command =
+            CommandLine::new("mesh30k plan run").path(folder.join(format!("{}.plan", self.name)));
         let program = self
             .files
             .first()
@@ -101,7 +100,8 @@ impl Example {
                 .iter()
                 .find(|(file, _)| file.split('.').next() == Some(name))
             {
-                command += &format!(" --arg-file {name}={}", folder.join(file).display());
+                let assignment = format!("{name}={}", folder.join(file).display());
+                command = command.words("--arg-file").arg(assignment);
             }
         }
         command
@@ -174,8 +174,9 @@ mod tests {
             {
                 assert!(
                     example
-                        .command(Path::new("copy"))
-                        .contains(&format!(" --arg-file {}=copy/", parameter.name))
+                        .command(Path::new("my copy"))
+                        .to_string()
+                        .contains(&format!(" --arg-file '{}=my copy/", parameter.name))
                 );
             }
             let folder = format!(

@@ -12,6 +12,7 @@ use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::program::SOURCE_BYTES_MAX;
 use mesh30k_plans_core::{compile, syntax};
 use mesh30k_terminal::{count, read_text};
+use mesh30k_text::CommandLine;
 
 use super::page::{Page, copy_bytes};
 use crate::files;
@@ -121,7 +122,8 @@ impl PlanFile {
         let file = self.path.display();
         let steps = count(answer.steps.len(), "step");
         out.hint(format_args!(
-            "{file} is valid: {steps}{implied}. Next: mesh30k plan simulate {file}"
+            "{file} is valid: {steps}{implied}. Next: {}",
+            CommandLine::new("mesh30k plan simulate").path(&self.path)
         ));
         Ok(out)
     }

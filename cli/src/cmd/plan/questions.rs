@@ -11,6 +11,7 @@ use mesh30k_api::routes;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::{AnswerRequest, Question, RunDetail, RunRow, RunState};
+use mesh30k_text::CommandLine;
 use rustix::termios::{QueueSelector, tcflush};
 
 use super::NamedRun;
@@ -259,7 +260,7 @@ pub(super) fn advice(run: &RunRow, question: &Question) -> String {
         question.choices.join("|")
     };
     let which = if run.open_questions > 1 {
-        format!(" --question '{}'", question.id)
+        format!(" {}", CommandLine::new("--question").arg(&question.id))
     } else {
         String::new()
     };

@@ -12,6 +12,7 @@ use mesh30k_api::runs::RunChangeParams;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::api::{PlanRow, RunDetail, RunRow};
+use mesh30k_text::CommandLine;
 
 use super::plan_file::PlanFile;
 use crate::cmd::task::reconnect::retrying;
@@ -46,7 +47,8 @@ impl Selection {
         let name = file.name();
         let found = all.of_plans(|plan| plan.folder == file.folder && plan.name == name);
         if found.plans.is_empty() {
-            bail!("the node does not know {target} yet; start with `mesh30k plan run {target}`");
+            let run = CommandLine::new("mesh30k plan run").path(target);
+            bail!("the node does not know {target} yet; start with `{run}`");
         }
         Ok(found)
     }

@@ -41,6 +41,7 @@ use clap::Args;
 use mesh30k_api::tasks::NativeProgram;
 use mesh30k_client::ApiClient;
 use mesh30k_native::environment::{PythonVersion, UNSENT_VARIABLE};
+use mesh30k_text::CommandLine;
 use mesh30k_types::native::Environment;
 use serde_json::json;
 
@@ -193,9 +194,10 @@ fn as_uv_run(args: &mut Vec<String>, project: &Path) -> Result<Option<String>> {
             let text = fs::read_to_string(script).unwrap_or_default();
             ensure!(
                 !text.lines().any(|line| line == "# /// script"),
-                "{script} declares its own dependencies; write them to a file with `uv export \
-                 --script {script} -o script.txt`, and use `--environment script.txt -- python \
-                 {script}`"
+                "{script} declares its own dependencies; write them to a file with `{} -o \
+                 script.txt`, and use `{}`",
+                CommandLine::new("uv export --script").path(script),
+                CommandLine::new("--environment script.txt -- python").path(script)
             );
             args.insert(0, "python".to_owned());
         }

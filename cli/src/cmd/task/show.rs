@@ -16,6 +16,7 @@ use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{count, from_now, grouped, millis, or_dash, percent, utc};
+use mesh30k_text::CommandLine;
 use mesh30k_types::native::ResourceRequest;
 
 use super::delivery::failures::Tail;
@@ -27,7 +28,7 @@ use crate::member_names::MemberNames;
 use crate::progress::time_left;
 use crate::render::Output;
 use crate::session::Session;
-use crate::{shell, units};
+use crate::units;
 
 /// Maximum number of timeline entries, half from the start and half from the end.
 const ENTRIES_MAX: usize = 100;
@@ -233,18 +234,13 @@ impl TaskView {
                 Some(self.names.replace_in(&report::program(&self.task))),
             );
         }
-        let words: Vec<String> = self
-            .overview
-            .command
-            .iter()
-            .map(|word| shell::quote_if_needed(word).replace('\n', "\\n"))
-            .collect();
+        let command = CommandLine::of(&self.overview.command).to_string();
         let scope = if self.task.parts > 1 {
             "  # part 0"
         } else {
             ""
         };
-        ("command", Some(words.join(" ") + scope))
+        ("command", Some(command.replace('\n', "\\n") + scope))
     }
 
     /// Says when a running task will end, or why that is unknown.

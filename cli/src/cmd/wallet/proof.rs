@@ -15,6 +15,7 @@ use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Height, NodeId, TimeMs, T
 use mesh30k_ledger::validator_set_change::signers;
 use mesh30k_ledger::{export, query};
 use mesh30k_terminal::read_text;
+use mesh30k_text::CommandLine;
 use mesh30k_types::json::parse_untrusted;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -118,8 +119,8 @@ impl ProofRequest {
             self.out.display()
         ));
         out.line(format!(
-            "verify it with: mesh30k wallet verify {} --genesis genesis.json",
-            self.out.display()
+            "verify it with: {} --genesis genesis.json",
+            CommandLine::new("mesh30k wallet verify").path(&self.out)
         ));
         Ok(out)
     }

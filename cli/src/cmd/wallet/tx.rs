@@ -11,6 +11,7 @@ use mesh30k_home::keys::keystore::KeyKind;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{or_dash, read_text, sentence};
+use mesh30k_text::CommandLine;
 use serde_json::{Value, json};
 
 use crate::cmd::freeze;
@@ -190,7 +191,7 @@ fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
     } else {
         "mesh30k wallet tx sign"
     };
-    out.hint(format_args!("Next: {next} {}", path.display()));
+    out.hint(format_args!("Next: {}", CommandLine::new(next).path(path)));
     Ok(out)
 }
 
@@ -231,12 +232,10 @@ fn submit(session: &Session, path: &Path) -> Result<Output> {
     );
 
     let missing = file.missing();
-    let shown = path.display();
+    let sign = CommandLine::new("mesh30k wallet tx sign").path(path);
     ensure!(
         missing == 0,
-        RefusedError(format!(
-            "{missing} more must sign first, with `mesh30k wallet tx sign {shown}`"
-        ))
+        RefusedError(format!("{missing} more must sign first, with `{sign}`"))
     );
 
     if session.is_dry_run() {

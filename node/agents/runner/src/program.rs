@@ -27,6 +27,7 @@ use mesh30k_models::upstream::API_KEY_VARIABLE;
 use mesh30k_platform::process::own_executable;
 use mesh30k_runtime::supervise::die_with_parent;
 use mesh30k_terminal::UsageError;
+use mesh30k_text::CommandLine;
 use mesh30k_types::output::Exit;
 use rustix::fs::{Access, access};
 use rustix::process::{
@@ -316,9 +317,10 @@ impl Program {
             }
             let Some((text_name, text)) = name.to_str().zip(value.to_str()) else {
                 return Err(UsageError(format!(
-                    "cannot save the variable {0}, because it is not valid UTF-8; change it, or \
-                     leave it out with `env -u {0}`",
-                    name.display()
+                    "cannot save the variable {}, because it is not valid UTF-8; change it, or \
+                     leave it out with `{}`",
+                    name.display(),
+                    CommandLine::new("env -u").arg(&name)
                 )));
             };
             inherited.insert(text_name.to_owned(), text.to_owned());

@@ -11,6 +11,7 @@ use mesh30k_plans_core::parameter::bind;
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::schedule::{Schedule, Timetable};
 use mesh30k_plans_core::value::Fields;
+use mesh30k_text::CommandLine;
 use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::{Failure, FailureCode};
 
@@ -249,7 +250,7 @@ impl Shared {
         let every = stored
             .schedule
             .as_ref()
-            .map(|cron| format!(" --cron {cron:?}"))
+            .map(|cron| format!(" {}", CommandLine::new("--cron").arg(cron)))
             .unwrap_or_default();
         let again =
             format!("simulate and approve the plan again with `mesh30k plan run FILE{every}`");

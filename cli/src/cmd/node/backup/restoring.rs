@@ -133,7 +133,7 @@ fn report(
     let config = folder.config_file();
     let row = json!({
         "config": config.to_string_lossy(),
-        "start": folder.start_command(),
+        "start": folder.start_command().to_string(),
         "grants": grants,
         "used_up_tokens": used_up,
     });

@@ -6,6 +6,7 @@ use std::{env, fs};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use mesh30k_terminal::sentence;
+use mesh30k_text::CommandLine;
 use rustix::process::geteuid;
 
 use super::unit::{self, Unit};
@@ -81,12 +82,12 @@ impl Manager {
         };
         asked.map(drop).map_err(|error| {
             let reason = sentence(&error);
-            let dir = dir.display();
+            let join = CommandLine::new("mesh30k join --dir").path(dir);
             anyhow!(
                 "no service manager is available ({reason}); nothing was installed. If this \
                  machine has systemd, log in directly instead of with su or sudo. Otherwise, let \
                  your init system, your container's restart policy or an @reboot line in crontab \
-                 run: mesh30k join --dir {dir}"
+                 run: {join}"
             )
         })
     }
@@ -186,11 +187,11 @@ impl Manager {
     }
 
     /// Returns the command that shows the service's log.
-    pub(super) fn log_command(&self) -> String {
+    pub(super) fn log_command(&self) -> CommandLine {
         match (IS_LAUNCHD, self.is_system) {
-            (true, _) => format!("tail {}", self.launchd_log()),
-            (false, true) => format!("journalctl --unit {}", self.name),
-            (false, false) => format!("journalctl --user-unit {}", self.name),
+            (true, _) => CommandLine::new("tail").path(self.launchd_log()),
+            (false, true) => CommandLine::new("journalctl --unit").arg(&self.name),
+            (false, false) => CommandLine::new("journalctl --user-unit").arg(&self.name),
         }
     }
 

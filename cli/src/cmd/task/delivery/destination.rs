@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use mesh30k_home::config::running::data_home;
 use mesh30k_platform::files::project::ProjectCheck;
+use mesh30k_text::CommandLine;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::native::{OUT_DIR, Outputs};
 use mesh30k_types::output::{OutputIndex, is_outside_work_dir, saved_path};
@@ -312,9 +313,13 @@ impl Destination {
                 } else {
                     ""
                 };
+                let fetch = CommandLine::new("mesh30k task result")
+                    .arg(id.to_string())
+                    .words("--out")
+                    .path(path);
                 bail!(
                     "did not write into the project {shown}, because hosts choose these names; to \
-                     agree, run `mesh30k task result {id} --out {shown}{keep_names} --overwrite`"
+                     agree, run `{fetch}{keep_names} --overwrite`"
                 );
             }
         }

@@ -34,6 +34,7 @@ use mesh30k_ledger::types::{TimeMs, visible};
 use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Rules};
 use mesh30k_tasks_core::spec::inheritance::PartDirs;
 use mesh30k_terminal::count;
+use mesh30k_text::CommandLine;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::output::{Exit, PathSample, is_setting};
 use mesh30k_types::result_names::{
@@ -438,10 +439,10 @@ impl OutputDir {
         let dir = self.path.display();
         let id = &self.task_id;
 
-        let fetch = match self.remedy {
-            Remedy::FetchHere => format!("mesh30k task result {id} --out {dir}"),
-            Remedy::Fetch | Remedy::Add(_) => format!("mesh30k task result {id}"),
-        };
+        let mut fetch = CommandLine::new("mesh30k task result").arg(id);
+        if matches!(self.remedy, Remedy::FetchHere) {
+            fetch = fetch.words("--out").path(&self.path);
+        }
         let (again, keep_names) = match self.remedy {
             Remedy::FetchHere | Remedy::Fetch => (
                 format!("run `{fetch}`"),

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
 use mesh30k_native::environment::Changes;
+use mesh30k_text::CommandLine;
 use mesh30k_types::blob::BlobRef;
 use sha2::{Digest as _, Sha256};
 use tar::{Builder, EntryType, Header};
@@ -112,7 +113,8 @@ impl Conda<'_> {
             Some((_, Reason::Cache | Reason::Tool)) => Ok(false),
             Some((path, _)) => bail!(
                 "{path:?} is not as conda has installed it, and may be secret; move it out of the \
-                 environment, or send it with --mount {path:?}"
+                 environment, or send it with {}",
+                CommandLine::new("--mount").path(&path)
             ),
         }
     }

@@ -19,6 +19,7 @@ use mesh30k_home::config::running::data_home;
 use mesh30k_ledger::types::Hash;
 use mesh30k_sandbox::{check_module_header, programs};
 use mesh30k_terminal::read_text;
+use mesh30k_text::{CommandLine, nearest};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{JobError, MODULE_BYTES_MAX, Mount};
 use sha2::{Digest as _, Sha256};
@@ -30,14 +31,11 @@ use crate::member_names::{nodes_of, owners_of};
 use crate::output::note;
 use crate::published::Published;
 use crate::session::Session;
-use crate::shell;
 use crate::web_url::WebUrl;
 
 /// Number of bytes that are read to recognise a WebAssembly module.
 const HEADER_BYTES: u64 = 1_024;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// The largest edit distance at which a name is taken for a typing error.
-const TYPING_ERRORS_MAX: usize = 2;
 
 /// A program, as the user names it.
 #[derive(Debug, PartialEq, Eq)]
@@ -241,15 +239,10 @@ fn native_task(command: &str) -> TaskSpec {
 
 /// Returns a sentence that shows how to run `command` as a native job.
 pub(crate) fn native_hint(command: &str, args: &[String]) -> String {
-    let words: Vec<_> = [command]
-        .into_iter()
-        .chain(args.iter().map(String::as_str))
-        .map(shell::quote_if_needed)
-        .collect();
-    format!(
-        "To run a native program, put it after `--`: mesh30k run [OPTIONS] -- {}",
-        words.join(" ")
-    )
+    let run = CommandLine::new("mesh30k run [OPTIONS] --")
+        .arg(command)
+        .args(args);
+    format!("To run a native program, put it after `--`: {run}")
 }
 
 /// Suggests what the user meant, after the node has found no agent for `program`.
@@ -271,18 +264,18 @@ pub(crate) fn missing_agent_hint(client: &ApiClient, program: &Program) -> Optio
     };
     let namesakes = client.call(routes::FIND_AGENTS.query(&by_name)).ok()?;
 
-    let names = cheapest
+    let names: Vec<_> = cheapest
         .into_iter()
         .chain(namesakes)
-        .filter_map(|row| Some(row.name?.to_string()));
-    match names
-        .map(|name| (strsim::damerau_levenshtein(&wanted, &name), name))
-        .min()
-    {
-        Some((0, _)) => None,
-        Some((1..=TYPING_ERRORS_MAX, name)) => Some(format!("Did you mean the agent `{name}`?")),
-        _ => Some(native_hint(&wanted, &[])),
+        .filter_map(|row| Some(row.name?.to_string()))
+        .collect();
+    if names.contains(&wanted) {
+        return None;
     }
+    Some(match nearest(&wanted, names.iter().map(String::as_str)) {
+        Some(name) => format!("Did you mean the agent `{name}`?"),
+        None => native_hint(&wanted, &[]),
+    })
 }
 
 fn with_checksum(url: WebUrl) -> Result<Source, UsageError> {

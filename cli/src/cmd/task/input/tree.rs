@@ -30,7 +30,7 @@ use self::placeholders::exact;
 pub(in crate::cmd::task) use self::root::Root;
 use super::source::Kind;
 use crate::output::note;
-use crate::sending::refuse_omissions;
+use crate::sending::{options, refuse_omissions};
 
 /// The directories of a job in which nothing can be mounted.
 const OUT: &str = "out";
@@ -185,8 +185,8 @@ impl Mounts {
             || (kind == Kind::Wasm && is_below(destination, TMP))
         {
             bail!(
-                "cannot mount {shown} at {destination}, where the program writes; use --mount \
-                 {shown}:DEST"
+                "cannot mount {shown} at {destination}, where the program writes; use {}",
+                options("--mount", &[format!("{shown}:DEST")])
             );
         }
 

@@ -6,11 +6,11 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use mesh30k_text::CommandLine;
 
 use super::answers::Answers;
 use crate::confirm::{ask, is_interactive};
 use crate::output::note;
-use crate::shell::quote_if_needed;
 
 /// One question about several files and variables.
 pub(super) struct Question<'a> {
@@ -113,14 +113,12 @@ pub(super) fn from_current(path: &Path) -> PathBuf {
 }
 
 /// Returns this process's command line, with more `options` before the job's command.
-pub(super) fn command_with(options: &str) -> String {
-    let args = env::args_os().skip(1);
-    let mut words: Vec<_> = args
-        .map(|word| quote_if_needed(&word.to_string_lossy()))
-        .collect();
-    let position = words.iter().position(|word| word == "--");
-    words.insert(position.unwrap_or(words.len()), options.to_owned());
-    format!("mesh30k {}", words.join(" "))
+pub(super) fn command_with(options: &CommandLine) -> CommandLine {
+    let args = || env::args_os().skip(1);
+    CommandLine::new("mesh30k")
+        .args(args().take_while(|word| word != "--"))
+        .append(options)
+        .args(args().skip_while(|word| word != "--"))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
 use mesh30k_client::manifest::{Decisions, Placeholders};
 use mesh30k_native::is_set_by_host;
+use mesh30k_text::CommandLine;
 use mesh30k_types::checkpoint::CheckpointPolicy;
 use mesh30k_types::connectivity::{Connectivity, RANKS_MAX, Ranks};
 use mesh30k_types::host_dir::{CACHE_HOME, HostDir};
@@ -374,8 +375,8 @@ impl JobArgs {
                 .any(|used| used != Placeholder::Path)
             {
                 bail!(
-                    "all parts get the same --env; for a value per part, use \
-                     `-- env {name}={value} COMMAND`"
+                    "all parts get the same --env; for a value per part, use `{} COMMAND`",
+                    CommandLine::new("-- env").arg(format!("{name}={value}"))
                 );
             }
         }

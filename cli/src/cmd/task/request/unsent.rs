@@ -10,6 +10,7 @@ use mesh30k_api::tasks::{PartStatus, PartsParams};
 use mesh30k_client::ApiClient;
 use mesh30k_client::manifest::{Omitted, Placeholders, Reason};
 use mesh30k_ledger::types::Hash;
+use mesh30k_text::CommandLine;
 use mesh30k_types::output::Exit;
 
 use super::consent::{Question, command_with, from_current};
@@ -129,15 +130,15 @@ impl Unsent {
         match (&first.reason, &self.project) {
             (Reason::Untracked, Some(_)) => lines.push(format!(
                 "To send all files that git would add: {}",
-                command_with("--untracked send")
+                command_with(&CommandLine::new("--untracked send"))
             )),
             (Reason::Untracked, None) => lines.push(format!(
                 "To send your project: {}",
-                command_with("--project")
+                command_with(&CommandLine::new("--project"))
             )),
             // A build has many products, and makes them again if it finds none.
             (Reason::Ignored, _) if self.like(first).len() > 1 => {
-                "--untracked leave-out".clone_into(&mut without);
+                without = CommandLine::new("--untracked leave-out");
             }
             _ => {}
         }

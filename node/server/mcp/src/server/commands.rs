@@ -6,6 +6,7 @@
 
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::types::{AccountId, Scope, Uftns};
+use mesh30k_text::CommandLine;
 use rmcp::schemars::{self, JsonSchema};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -85,7 +86,7 @@ impl Tool for Freeze {
     async fn call(self, _: Context) -> Result<Value, ToolError> {
         let scope = self.scope.parse::<Scope>().map_err(ToolError::new)?;
 
-        // The reason goes into a shell command, so it must not be able to end its quotes.
+        // A model passes the command on as text, and the user must be able to read all of it.
         let reason = self.reason;
         let is_plain = reason
             .chars()
@@ -98,8 +99,9 @@ impl Tool for Freeze {
             return Err(ToolError::new(rule));
         }
 
+        let reason = CommandLine::default().variable("--reason", &reason);
         Ok(user_command(&format!(
-            "freeze --scope {scope} --reason='{reason}' --key KEY"
+            "freeze --scope {scope} {reason} --key KEY"
         )))
     }
 }
