@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use mesh30k_text::CommandLine;
 
 use super::template::{Placeholder, Template, Values};
 
@@ -17,6 +18,21 @@ const INTERPRETERS: [&str; 10] = [
 ];
 /// Programs that take code without an option.
 const FILTERS: [&str; 4] = ["awk", "gawk", "mawk", "sed"];
+/// Programs that give a shell the argument after `-c`.
+const WRAPPERS: [&str; 5] = ["flock", "runuser", "script", "sg", "su"];
+/// Programs that join their arguments, and give a shell the result.
+const JOINERS: [&str; 5] = ["parallel", "rsh", "sem", "ssh", "watch"];
+/// What ends a quotation or starts a command in some language.
+const OPERATORS: &str = "\"'`$;&|<>()[]{}\\";
+
+/// What a program may do with an argument.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Data,
+    /// It has several words or operators. An unknown program may print it, or run it.
+    Unknown,
+    Code,
+}
 
 /// A part before its input is stored.
 #[derive(Debug)]
@@ -26,33 +42,28 @@ pub(crate) struct Draft {
     pub(crate) values: Values,
 }
 
-/// Fails if the program would interpret a file's name. Quoting is not attempted, because it depends
-/// on the language and on the position in the code.
+/// Fails if the program might interpret a file's name or a table's value. Quoting is not attempted,
+/// because it depends on the language and on the position in the code.
 pub(crate) fn check_injection(args: &[String], columns: &[String], parts: &[Draft]) -> Result<()> {
+    let sample = Values {
+        path: "x".to_owned(),
+        name: "x".to_owned(),
+        index: "0".to_owned(),
+        cells: vec!["x".to_owned(); columns.len()],
+    };
+
     let mut takes_options = true;
     for (position, arg) in args.iter().enumerate() {
-        if is_code(arg, &args[..position]) {
-            let template = Template::with_columns(arg, columns);
-            for used in template.placeholders() {
-                let Some(Draft { name, values }) =
-                    parts.iter().find(|part| !is_plain(&part.values, used))
-                else {
-                    continue;
-                };
-                if let Placeholder::Column(column) = used {
-                    bail!(
-                        "the value {:?} of {name:?} would become part of the code {arg:?}; pass it \
-                         as an argument instead, as in: sh -c 'echo \"$1\"' sh {{{}}}",
-                        values.get(used),
-                        columns[column]
-                    );
-                }
-                bail!(
-                    "the file name {name:?} would become part of the code {arg:?}; pass it as an \
-                     argument instead, as in: sh -c 'convert \"$1\" \"out/$2.png\"' sh {{}} \
-                     {{name}}"
-                );
+        // The user's text decides the role. The names of columns are not part of it.
+        let template = Template::with_columns(arg, columns);
+        let role = Role::of(&template.expand(&sample), &args[..position]);
+        for used in template.placeholders() {
+            if let Some(part) = parts.iter().find(|part| !role.admits(&part.values, used)) {
+                bail!(refusal(role, arg, part, used, columns));
             }
+        }
+
+        if role == Role::Code {
             takes_options = false;
         } else if arg == "--" {
             takes_options = false;
@@ -70,26 +81,125 @@ pub(crate) fn check_injection(args: &[String], columns: &[String], parts: &[Draf
     Ok(())
 }
 
+fn refusal(role: Role, arg: &str, part: &Draft, used: Placeholder, columns: &[String]) -> String {
+    let name = &part.name;
+    let (subject, placeholder) = match used {
+        Placeholder::Column(column) => (
+            format!("the value {:?} of {name:?}", part.values.get(used)),
+            format!("{{{}}}", columns[column]),
+        ),
+        _ => (format!("the file name {name:?}"), used.to_string()),
+    };
+    let (danger, script) = if role == Role::Code {
+        (
+            format!("would become part of the code {arg:?}"),
+            r#"sh -c 'COMMAND "$1"' sh"#,
+        )
+    } else {
+        (
+            format!("would run as code if the program takes {arg:?} for a script"),
+            r#"sh -c 'COMMAND "some text $1"' sh"#,
+        )
+    };
+    let example = CommandLine::new(script).arg(placeholder);
+    format!("{subject} {danger}; pass it as an argument of its own, as in: {example}")
+}
+
+impl Role {
+    /// Any program may take a script, so the form of `arg` decides. The names of programs settle
+    /// only what the form cannot show, such as the difference between `gzip -c {}` and `su -c {}`.
+    fn of(arg: &str, before: &[String]) -> Self {
+        if is_code(arg, before) {
+            Self::Code
+        } else if !has_syntax(arg) || is_text(arg, before) {
+            Self::Data
+        } else if is_announced(arg, before) {
+            Self::Code
+        } else {
+            Self::Unknown
+        }
+    }
+
+    /// Returns whether a value stays text in an argument with this role.
+    fn admits(self, values: &Values, used: Placeholder) -> bool {
+        match self {
+            Self::Data => true,
+            Self::Unknown => !values
+                .get(used)
+                .contains(|c: char| c.is_control() || OPERATORS.contains(c)),
+            Self::Code => is_plain(values, used),
+        }
+    }
+}
+
+fn has_syntax(arg: &str) -> bool {
+    arg.contains(|c: char| c.is_whitespace() || "\"'`$;&|<>()".contains(c))
+}
+
+/// Returns the name of a program without its directory and version.
+fn program_name(word: &str) -> &str {
+    let file_name = word.rsplit('/').next().unwrap_or(word);
+    file_name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.')
+}
+
+fn is_interpreter(program: &str) -> bool {
+    SHELLS.contains(&program) || INTERPRETERS.contains(&program)
+}
+
+/// Returns whether `arg` is the name of an output, is only printed, or goes to the user's own
+/// script.
+fn is_text(arg: &str, before: &[String]) -> bool {
+    let is_output = option_value(arg).starts_with("out/") && !has_syntax(&arg.replace(' ', ""));
+    // The first word may be a module that has several commands.
+    let is_printed = before
+        .iter()
+        .take(2)
+        .any(|word| matches!(program_name(word), "echo" | "printf"));
+    let is_for_script = before.windows(2).any(|pair| {
+        is_interpreter(program_name(&pair[0]))
+            && !pair[1].starts_with('-')
+            && Path::new(&pair[1]).extension().is_some()
+    });
+    is_output || is_printed || is_for_script
+}
+
+/// Returns whether `arg` is the value of an option that usually takes code, such as `-c`.
+fn is_announced(arg: &str, before: &[String]) -> bool {
+    let announces = |option: &str| match option.strip_prefix("--") {
+        Some(long) => matches!(long, "command" | "eval" | "exec" | "execute" | "expression"),
+        None => option.starts_with('-') && option.len() <= 4 && option.ends_with(['c', 'e']),
+    };
+    before.last().is_some_and(|option| announces(option))
+        || arg.split('=').next().is_some_and(announces)
+        || arg.get(..2).is_some_and(announces)
+}
+
 /// Returns whether `arg`, which follows the arguments `before`, is source code for a well-known
-/// interpreter.
+/// program.
 pub(super) fn is_code(arg: &str, before: &[String]) -> bool {
-    let has_syntax = arg.contains(|c: char| c.is_whitespace() || "\"'`$;&|<>()".contains(c));
-
     before.iter().enumerate().any(|(position, word)| {
-        let file_name = word.rsplit('/').next().unwrap_or(word);
-        let program = file_name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-
+        let program = program_name(word);
         let between = &before[position + 1..];
-        let is_first_operand = between.iter().all(|word| word.starts_with('-'));
-        let is_interpreter = SHELLS.contains(&program) || INTERPRETERS.contains(&program);
-        let runs_script = between
-            .first()
-            .is_none_or(|word| !word.starts_with(['-', '+']));
-        let takes_code =
-            is_interpreter && !runs_script && between.iter().any(|word| is_code_option(word));
+        if JOINERS.contains(&program) {
+            return true;
+        }
+        if WRAPPERS.contains(&program) {
+            return is_announced(arg, between);
+        }
 
-        (takes_code || FILTERS.contains(&program))
-            && (has_syntax || (is_first_operand && !arg.starts_with('-')))
+        // The arguments after a script or a module belong to that.
+        let first = between.first().map_or(arg, String::as_str);
+        let reads_options =
+            is_interpreter(program) && first.starts_with(['-', '+']) && first != "-m";
+        let is_filter = FILTERS.contains(&program);
+        if !reads_options && !is_filter {
+            return false;
+        }
+
+        let takes_code = is_filter || between.iter().any(|word| is_code_option(word));
+        let is_first_operand =
+            between.iter().all(|word| word.starts_with('-')) && !arg.starts_with('-');
+        is_announced(arg, between) || takes_code && (has_syntax(arg) || is_first_operand)
     })
 }
 
@@ -233,6 +343,47 @@ mod tests {
             args,
             &["2026/caf\u{e9}_1.txt", "-n"]
         )));
+    }
+
+    #[test]
+    fn any_program_may_take_a_script() {
+        for args in [
+            "flock|lock|-c|true {}",
+            "flock|lock|-c|{}",
+            "su|ana|--command={name}",
+            "ssh|host|cat|{}",
+            "xargs|sh|-c|cat {}",
+            "bash|-o|pipefail|-c|{}",
+            "perl|-e{name}",
+            "sed|-e|1d|-e|s/a/{name}/",
+            "awk|BEGIN { print \"{name}\" }",
+            "env|-S|cat {}",
+            "gnuplot|-e|plot '{}'",
+            "sqlite3|db|select '{name}'",
+            "new-tool|--run=cat {}",
+        ] {
+            for file in ["a;echo RAN", "$(id)", "`id`", "a\nb", "a'b", "a\"b", "a&b"] {
+                assert!(!passes(check_injection, args, &[file]), "{args} {file}");
+            }
+            assert!(passes(check_injection, args, &["a-1.txt"]), "{args}");
+        }
+        assert!(!passes(check_injection, "new-tool|-c|rm {}", &["a b"]));
+    }
+
+    #[test]
+    fn text_and_paths_take_ordinary_names() {
+        for args in [
+            "gzip|-c|{}",
+            "python|-m|tool|-c|{}",
+            "flock|lock|cat|{}",
+            "echo|Reading {name}",
+            "cp|{}|out/{name} copy.txt",
+            "uv|run|python|plot.py|--title|Plot of {name}",
+        ] {
+            assert!(passes(check_injection, args, &["Q&A's (1).txt"]), "{args}");
+        }
+        let label = "convert|{}|-annotate|0|Photo: {name}";
+        assert!(passes(check_injection, label, &["Rome, day 1.jpg"]));
     }
 
     #[test]
