@@ -13,8 +13,8 @@ use super::Reason;
 use crate::blobs::Candidate;
 
 /// What no program misses.
-const CACHES: &str =
-    "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store";
+const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store \
+     Thumbs.db ehthumbs.db desktop.ini Desktop.ini";
 /// Marks a cache under any name; see <https://bford.info/cachedir/>.
 const CACHE_TAG: &str = "CACHEDIR.TAG";
 /// Version control, test environments, and the replaced or incomplete results of earlier tasks.

@@ -16,6 +16,11 @@ pub(crate) struct Array(pub(crate) Vec<String>);
 pub(crate) enum ArrayError {
     #[error("{0:?} is not an index or a rising range; write 1-500, 1,5,9 or 0-100:10")]
     Syntax(String),
+    #[error(
+        "{0:?} is ambiguous, because a comma separates indices; write thousands without a comma, \
+         or put a space after the comma of a list"
+    )]
+    Thousands(String),
     #[error("the index {0} appears twice")]
     Duplicate(u64),
     #[error(
@@ -29,9 +34,15 @@ impl FromStr for Array {
     type Err = ArrayError;
 
     fn from_str(text: &str) -> Result<Self, ArrayError> {
+        let items: Vec<_> = text.split(',').collect();
+        let mut groups = items.chunk_by(|left, right| may_separate_thousands(left, right));
+        if let Some(group) = groups.find(|group| is_ambiguous(group)) {
+            return Err(ArrayError::Thousands(group.join(",")));
+        }
+
         let mut seen = BTreeSet::new();
         let mut indices = Vec::new();
-        for item in text.split(',').map(str::trim) {
+        for item in items.into_iter().map(str::trim) {
             // A leading zero sets the width to which the item's indices are padded.
             let width = if item.starts_with('0') {
                 item.bytes().take_while(u8::is_ascii_digit).count()
@@ -55,6 +66,25 @@ impl FromStr for Array {
         }
         Ok(Self(indices))
     }
+}
+
+/// Returns whether the comma between two items stands where a thousands separator would.
+fn may_separate_thousands(left: &str, right: &str) -> bool {
+    let before = &left[left.trim_end_matches(|c: char| c.is_ascii_digit()).len()..];
+    let digits_after = right.bytes().take_while(u8::is_ascii_digit).count();
+    (1..=3).contains(&before.len()) && !before.starts_with('0') && digits_after == 3
+}
+
+/// Returns whether such items also make sense as one, as `1,000` and `1-2,500` do. `100,200` is a
+/// list, because an array rarely has a single index.
+fn is_ambiguous(items: &[&str]) -> bool {
+    let [_, rest @ ..] = items else {
+        return false;
+    };
+    let joined = items.concat();
+    let is_range = joined.contains('-')
+        && parse_range(joined.trim()).is_some_and(|mut range| range.nth(PARTS_MAX).is_none());
+    !rest.is_empty() && is_range || rest.iter().any(|item| item.starts_with('0'))
 }
 
 fn parse_range(item: &str) -> Option<impl Iterator<Item = u64>> {
@@ -90,6 +120,30 @@ mod tests {
         }
         assert_eq!(parse("1-3,03"), Err(ArrayError::Duplicate(3)));
         assert_eq!(parse(&format!("0-{}", u64::MAX)), Err(ArrayError::TooLarge));
+    }
+
+    #[test]
+    fn thousands_separator_is_not_read_as_a_list() {
+        for text in [
+            "1-1,000",
+            "1-2,500",
+            "1,500-2,500",
+            "1,000",
+            "0-1,000,000:10",
+        ] {
+            assert!(
+                matches!(parse(text), Err(ArrayError::Thousands(_))),
+                "{text}"
+            );
+        }
+        for (text, indices) in [
+            ("100,200,300", "100 200 300"),
+            ("001,002", "001 002"),
+            ("1-2, 500", "1 2 500"),
+            ("1-2,500-501", "1 2 500 501"),
+        ] {
+            assert_eq!(parse(text).unwrap(), indices);
+        }
     }
 
     proptest! {

@@ -179,6 +179,9 @@ mod tests {
         for name in ["c", "b/x.y.jpg", "-a", ".gitkeep", "b/._x.y.jpg", ".c.swp"] {
             fs::write(dir.path().join(name), name).unwrap();
         }
+        for name in [".DS_Store", "Thumbs.db", "b/desktop.ini"] {
+            fs::write(dir.path().join(name), name).unwrap();
+        }
         let files = || {
             list(
                 dir.path(),
