@@ -17,12 +17,15 @@ use serde_json::{Value, json};
 
 use super::show;
 use crate::cmd::questions::batch::{Batch, Slot, identity};
-use crate::cmd::questions::file::{self, Line};
+use crate::cmd::questions::file::{self, Line, Unused};
 use crate::cmd::questions::{Pool, failure_code};
 use crate::files::cache_folder;
 use crate::output::note;
 use crate::render::{Output, emit};
 use crate::session::Session;
+
+/// Maximum number of questions in a file. All of them are held in memory.
+const QUESTIONS_MAX: usize = 1_000_000;
 
 /// One line of the output.
 struct Row {
@@ -65,7 +68,8 @@ pub(super) fn run(
         printed: 0,
         bill: None,
     };
-    let requests = answers.add_lines(file::read(path)?);
+    let lines = file::lines_of(&file::read(path)?, path, QUESTIONS_MAX, Unused::Refuse)?;
+    let requests = answers.add_lines(lines);
     let requests: Vec<_> = requests.into_iter().map(&complete).collect();
     answers.has_limit = requests.iter().map(has_token_limit).collect();
 

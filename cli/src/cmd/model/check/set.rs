@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::cmd::agent::local_data_dir;
-use crate::cmd::questions::file::{self, Line};
+use crate::cmd::questions::file::{self, Line, Unused};
 use crate::exit::{RefusedError, UsageError};
 use crate::files::cache_folder;
 use crate::output::note;
@@ -78,7 +78,7 @@ pub(in crate::cmd::model) struct QuestionSet {
     /// equal.
     pub(super) digest: Hash,
     /// The contents of the questions file.
-    bytes: Vec<u8>,
+    text: String,
 }
 
 /// A question with its known answers.
@@ -203,15 +203,21 @@ impl QuestionSet {
         let settings = change(private_file::load(&settings_path)?)?;
         let copy = folder.path.join(QUESTIONS_FILE);
         let source = folder.file.as_deref().unwrap_or(copy.as_path());
-        let bytes = file::read_bytes(source)?;
-        let exercises = exercises_of(&bytes, source, &settings)?;
+        let unused = if folder.file.is_some() {
+            Unused::Refuse
+        } else {
+            Unused::Ignore
+        };
+        let text = file::read(source)?;
+        let lines = file::lines_of(&text, source, QUESTIONS_MAX, unused)?;
+        let exercises = exercises_of(lines, source, &settings)?;
 
         let set = Self {
             digest: digest(&exercises, &settings),
             folder,
             settings,
             exercises,
-            bytes,
+            text,
         };
         Ok((set, lock))
     }
@@ -219,14 +225,15 @@ impl QuestionSet {
     /// Replaces the saved set. The caller must hold the folder's lock.
     pub(super) fn save(&self) -> Result<()> {
         private_file::save(&self.folder.path.join(SETTINGS_FILE), &self.settings)?;
-        private_file::replace(&self.folder.path.join(QUESTIONS_FILE), &self.bytes)?;
+        private_file::replace(&self.folder.path.join(QUESTIONS_FILE), self.text.as_bytes())?;
         Ok(())
     }
 
     /// Returns whether a set of this name is saved with other questions.
     pub(super) fn has_changed(&self) -> Result<bool> {
         let saved = if_present(fs::read(self.folder.path.join(QUESTIONS_FILE)))?;
-        Ok(saved.is_some_and(|saved| saved != self.bytes))
+        Ok(saved
+            .is_some_and(|saved| mesh30k_text::decode(&saved).as_deref() != Ok(self.text.as_str())))
     }
 
     pub(in crate::cmd::model) const fn name(&self) -> AgentName {
@@ -240,26 +247,16 @@ fn unknown_set(text: &str) -> UsageError {
     ))
 }
 
-/// Parses a questions file. Every line must be valid, because a score on only some of the questions
+/// Returns the exercises of a file. Every line must be valid, because a score on only some of the questions
 /// would be misleading.
-fn exercises_of(bytes: &[u8], path: &Path, settings: &Settings) -> Result<Vec<Exercise>> {
+fn exercises_of(lines: Vec<Line>, path: &Path, settings: &Settings) -> Result<Vec<Exercise>> {
     let marker = settings.pattern.as_deref().map(Regex::new).transpose();
     let marker = marker.map_err(|error| UsageError(format!("--pattern is invalid: {error}")))?;
     let shown = path.display();
-    let lines = file::lines_of(bytes, path)?;
-    ensure!(
-        lines.len() <= QUESTIONS_MAX,
-        UsageError(format!(
-            "{shown} has {} questions, but the limit is {QUESTIONS_MAX}",
-            lines.len()
-        ))
-    );
 
     let mut exercises = Vec::new();
     for Line { number, entry } in lines {
-        let entry = entry.map_err(|error| {
-            UsageError(format!("line {number} of {shown} is no question: {error}"))
-        })?;
+        let entry = entry.map_err(|error| error.at(number, path))?;
         ensure!(
             !entry.known_answers.is_empty(),
             UsageError(format!("line {number} of {shown} has no `answer`"))
