@@ -9,6 +9,7 @@ use mesh30k_client::wallet::WalletError;
 use mesh30k_node::NodeError;
 use mesh30k_node::data_format::FormatError;
 pub(crate) use mesh30k_terminal::UsageError;
+use mesh30k_text::ReadError;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 /// The documented exit codes. In addition, a crashed node exits with
@@ -113,7 +114,12 @@ impl ExitCode {
     }
 
     fn of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Self> {
-        if cause.is::<UsageError>() {
+        if cause.is::<UsageError>()
+            || matches!(
+                cause.downcast_ref(),
+                Some(ReadError::TooLarge { .. } | ReadError::NotText { .. })
+            )
+        {
             return Some(Self::Usage);
         }
         if let Some(failure) = cause.downcast_ref::<Failure>() {

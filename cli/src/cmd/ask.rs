@@ -4,13 +4,13 @@ mod batch;
 mod setup;
 mod show;
 
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use mesh30k_models_core::calls::{COUNCIL, virtual_model};
 use mesh30k_terminal::count;
@@ -109,7 +109,7 @@ impl Ask {
 
 /// Returns the argument, followed by the text on stdin unless that is a terminal.
 fn whole_question(argument: Option<String>) -> Result<String> {
-    let mut piped = Vec::new();
+    let mut piped = String::new();
     if !io::stdin().is_terminal() {
         // A parent process may have left open a pipe that it never writes to.
         let (done, is_done) = sync_channel::<()>(0);
@@ -122,21 +122,9 @@ fn whole_question(argument: Option<String>) -> Result<String> {
             }
         });
 
-        io::stdin()
-            .take(STDIN_BYTES_MAX + 1)
-            .read_to_end(&mut piped)
-            .context("cannot read stdin")?;
+        piped = mesh30k_text::read_from(io::stdin(), "stdin", STDIN_BYTES_MAX)?;
         drop(done);
     }
-
-    ensure!(
-        piped.len() as u64 <= STDIN_BYTES_MAX,
-        UsageError(format!(
-            "stdin has more than {STDIN_BYTES_MAX} bytes; shorten it"
-        ))
-    );
-    let piped =
-        String::from_utf8(piped).map_err(|_| UsageError("stdin is not valid UTF-8".to_owned()))?;
 
     let parts: Vec<&str> = argument
         .iter()

@@ -1,7 +1,7 @@
 //! The token with which this user runs jobs on another user's node. The Python SDK reads the same
 //! file.
 
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
@@ -36,8 +36,7 @@ impl SavedToken {
         let text = if io::stdin().is_terminal() {
             read_hidden("Token: ")?
         } else {
-            io::read_to_string(io::stdin().take(BYTES_MAX))
-                .context("cannot read the token from stdin")?
+            mesh30k_text::read_from(io::stdin(), "stdin", BYTES_MAX)?
         };
         let token = text.trim();
         let is_token = contains_token(token) && !token.contains(char::is_whitespace);

@@ -40,7 +40,7 @@ pub use stream::ByteStream;
 pub use table::table;
 pub use text::{count, grouped, millis, or_dash, percent, sentence, wrap};
 pub use time::{from_now, hour, utc};
-pub use usage::{UsageError, read_text};
+pub use usage::UsageError;
 
 /// Maximum width of wrapped text, in columns.
 pub const COLUMNS: usize = 100;

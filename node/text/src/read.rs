@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
+const FIRST_STEP_BYTES: u64 = 8 << 10;
+
 /// Bytes that are neither UTF-8 nor marked UTF-16, such as Windows-1252.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} is not valid UTF-8; save the file as UTF-8")]
@@ -76,11 +78,10 @@ pub fn read(path: &Path, bytes_max: u64) -> Result<String, ReadError> {
 /// As for [`read`].
 pub fn read_from(source: impl Read, name: &str, bytes_max: u64) -> Result<String, ReadError> {
     let name = name.to_owned();
-    let mut bytes = Vec::new();
-    let mut source = source.take(bytes_max.saturating_add(1));
-    if let Err(cause) = source.read_to_end(&mut bytes) {
-        return Err(ReadError::Io { name, cause });
-    }
+    let bytes = match read_at_most(source, bytes_max.saturating_add(1)) {
+        Ok(bytes) => bytes,
+        Err(cause) => return Err(ReadError::Io { name, cause }),
+    };
     if bytes.len() as u64 > bytes_max {
         return Err(ReadError::TooLarge { name, bytes_max });
     }
@@ -88,6 +89,21 @@ pub fn read_from(source: impl Read, name: &str, bytes_max: u64) -> Result<String
     match decode(&bytes) {
         Ok(text) => Ok(text.into_owned()),
         Err(cause) => Err(ReadError::NotText { name, cause }),
+    }
+}
+
+/// Unlike `read_to_end`, never reserves more than `bytes_max`, so that an endless stream reaches
+/// its limit under a cap on memory.
+fn read_at_most(mut source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    loop {
+        let length = bytes.len() as u64;
+        let step = length.max(FIRST_STEP_BYTES).min(bytes_max - length);
+        bytes.try_reserve_exact(usize::try_from(step).unwrap_or(usize::MAX))?;
+        let read = source.by_ref().take(step).read_to_end(&mut bytes)?;
+        if step == 0 || (read as u64) < step {
+            return Ok(bytes);
+        }
     }
 }
 
@@ -133,6 +149,13 @@ mod tests {
         let error = read_from(io::repeat(b'a'), "stdin", 2048).unwrap_err();
         assert_eq!(error.to_string(), "stdin is larger than the limit of 2 KiB");
         assert_eq!(read_from(b"abc".as_slice(), "x", 3).unwrap(), "abc");
+    }
+
+    #[test]
+    fn memory_stays_within_the_limit() {
+        let bytes = read_at_most(io::repeat(b'a'), (1 << 16) + 1).unwrap();
+        assert_eq!(bytes.len(), (1 << 16) + 1);
+        assert_eq!(bytes.capacity(), bytes.len());
     }
 
     #[test]

@@ -14,7 +14,6 @@ use mesh30k_membership_core::agent_state::EnergySource;
 use mesh30k_models_core::calls::{MODEL_ID_BYTES_MAX, agent_name_of, is_virtual};
 use mesh30k_runner::program::Program;
 use mesh30k_runner::tools::ToolServer;
-use mesh30k_terminal::read_text;
 use mesh30k_text::CommandLine;
 use mesh30k_types::agent_name::AgentName;
 
@@ -250,7 +249,7 @@ pub(in crate::cmd) fn parse_allow(session: &Session, callers: &[String]) -> Resu
 }
 
 fn read_schema(file: &Path) -> Result<InputSchema> {
-    let text = read_text(file, checks::SCHEMA_FILE_BYTES_MAX)?;
+    let text = mesh30k_text::read(file, checks::SCHEMA_FILE_BYTES_MAX)?;
     let schema = text.parse::<InputSchema>().map_err(anyhow::Error::from);
     schema.map_err(|error| UsageError(format!("cannot use {}: {error:#}", file.display())).into())
 }

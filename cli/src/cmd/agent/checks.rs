@@ -4,7 +4,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_models_core::checks::{Check, Checks, Rule};
-use mesh30k_terminal::read_text;
 
 use crate::exit::UsageError;
 
@@ -38,7 +37,7 @@ fn rule(text: &str) -> Result<Rule> {
         None if text == "pii" => Rule::Pii,
         Some(("max_bytes", bytes)) => Rule::MaxBytes(bytes.parse().with_context(invalid)?),
         Some(("schema", file)) => {
-            let schema = read_text(Path::new(file), SCHEMA_FILE_BYTES_MAX)?;
+            let schema = mesh30k_text::read(Path::new(file), SCHEMA_FILE_BYTES_MAX)?;
             Rule::Schema(
                 serde_json::from_str(&schema).with_context(|| format!("{file} is not JSON"))?,
             )

@@ -1,7 +1,7 @@
 //! Sends messages to a conversation, and prints the answers while they arrive.
 
 use std::collections::VecDeque;
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _};
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::conversations::{ConversationRow, Partner, TurnEvent, TurnRequest};
@@ -46,16 +46,7 @@ impl Talk<'_> {
         }
 
         if !io::stdin().is_terminal() {
-            let mut text = String::new();
-            let bytes = io::stdin()
-                .take(MESSAGE_BYTES_MAX + 1)
-                .read_to_string(&mut text)
-                .context("reading stdin")?;
-            if bytes as u64 > MESSAGE_BYTES_MAX {
-                bail!(UsageError(format!(
-                    "the message exceeds the limit of {MESSAGE_BYTES_MAX} bytes; shorten it"
-                )));
-            }
+            let text = mesh30k_text::read_from(io::stdin(), "stdin", MESSAGE_BYTES_MAX)?;
             self.turn(text.trim_end())?;
             return Ok(Output::empty());
         }

@@ -13,7 +13,7 @@ use mesh30k_ledger::features::governance::{
 use mesh30k_ledger::operation::{EnactProposal, Operation, Propose};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{ProposalId, SpanMs, TimeMs, visible};
-use mesh30k_terminal::{or_dash, read_text};
+use mesh30k_terminal::or_dash;
 
 use crate::exit::{RefusedError, UsageError};
 use crate::output::note;
@@ -83,7 +83,9 @@ impl Details {
         kind: ProposalKind,
     ) -> Result<Option<TransactionRow>> {
         let description = match &self.description_file {
-            Some(path) => read_text(path, MAX_DESCRIPTION_BYTES as u64)?.replace("\r\n", "\n"),
+            Some(path) => {
+                mesh30k_text::read(path, MAX_DESCRIPTION_BYTES as u64)?.replace("\r\n", "\n")
+            }
             None => self.description.clone().unwrap_or_default(),
         };
         check_length("title", &title, 1, MAX_TITLE_BYTES)?;

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_client::fetch::fetch_text;
 use mesh30k_home::config::NetworkFile;
-use mesh30k_terminal::read_text;
 use mesh30k_types::json::count_values;
 use url::Url;
 
@@ -105,7 +104,7 @@ impl Source {
     pub(super) fn read(&self) -> Result<NetworkFile> {
         let (text, place) = match self {
             Self::File(path) => (
-                read_text(path, NetworkFile::BYTES_MAX)?,
+                mesh30k_text::read(path, NetworkFile::BYTES_MAX)?,
                 path.display().to_string(),
             ),
             Self::Url { address, .. } => (

@@ -14,7 +14,6 @@ use mesh30k_home::config::{
 use mesh30k_home::named_members::{Accounts, NamedMembers};
 use mesh30k_ledger::types::{AccountId, NetworkKind};
 use mesh30k_platform::files::{Access, AtomicFile};
-use mesh30k_terminal::read_text;
 use serde_json::json;
 
 use super::{layers, with_environment};
@@ -25,7 +24,6 @@ use crate::render::Output;
 
 /// The key that says who may run native jobs.
 pub(crate) const NATIVE_ALLOW: &str = "native.allow";
-const FILE_BYTES_MAX: u64 = 1 << 20;
 
 const SET_HELP: &str = "Examples:
   mesh30k node config set resources.cores 2
@@ -86,7 +84,8 @@ impl Configure {
 }
 
 fn set(file: &Path, key: &str, value: &str) -> Result<Output> {
-    let text = with_setting(file, &read_text(file, FILE_BYTES_MAX)?, key, value);
+    let text = mesh30k_text::read(file, Layers::FILE_BYTES_MAX)?;
+    let text = with_setting(file, &text, key, value);
     let text = text.map_err(|error| UsageError(error.to_string()))?;
 
     let saved = Layers::new().text(file, &text)?;

@@ -10,7 +10,6 @@ use mesh30k_api::permissions::Permission;
 use mesh30k_api::tokens::MCP_TOKEN_VARIABLE;
 use mesh30k_client::ApiClient;
 use mesh30k_mcp::{Directories, Machine};
-use mesh30k_terminal::read_text;
 
 use crate::output::note;
 use crate::render::Output;
@@ -74,7 +73,7 @@ impl Lookup {
     fn client(&self, permission: Permission) -> Result<ApiClient> {
         let client = self.session.reopened().home_client()?;
         let token = match &self.options.token_file {
-            Some(file) if file.exists() => Some(read_text(file, TOKEN_FILE_BYTES_MAX)?),
+            Some(file) if file.exists() => Some(mesh30k_text::read(file, TOKEN_FILE_BYTES_MAX)?),
             Some(_) => None,
             None => self.options.token.clone(),
         };

@@ -6,7 +6,6 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use clap::Args;
 use mesh30k_plans_core::parameter::{ARGUMENT_BYTES_MAX, PlanParameter};
-use mesh30k_terminal::read_text;
 
 use crate::exit::UsageError;
 
@@ -43,7 +42,10 @@ impl RunArguments {
             } else {
                 file.as_str()
             });
-            given.push((name.clone(), read_text(path, ARGUMENT_BYTES_MAX as u64)?));
+            given.push((
+                name.clone(),
+                mesh30k_text::read(path, ARGUMENT_BYTES_MAX as u64)?,
+            ));
         }
 
         let mut arguments = BTreeMap::new();

@@ -11,7 +11,7 @@ use mesh30k_plans_core::api::{CheckAnswer, Diagnostic, PlanDetail, PlanRequest};
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::program::SOURCE_BYTES_MAX;
 use mesh30k_plans_core::{compile, syntax};
-use mesh30k_terminal::{count, read_text};
+use mesh30k_terminal::count;
 use mesh30k_text::CommandLine;
 
 use super::page::{Page, copy_bytes};
@@ -51,7 +51,7 @@ enum Form {
 
 impl PlanFile {
     pub(super) fn read(path: &Path) -> Result<Self> {
-        let source = read_text(path, SOURCE_BYTES_MAX as u64)?;
+        let source = mesh30k_text::read(path, SOURCE_BYTES_MAX as u64)?;
         let parent = path
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty())

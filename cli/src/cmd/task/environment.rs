@@ -42,7 +42,7 @@ use mesh30k_api::tasks::NativeProgram;
 use mesh30k_client::ApiClient;
 use mesh30k_native::environment::{PythonVersion, UNSENT_VARIABLE};
 use mesh30k_text::CommandLine;
-use mesh30k_types::native::Environment;
+use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment};
 use serde_json::json;
 
 use self::editable::Editable;
@@ -191,7 +191,8 @@ fn as_uv_run(args: &mut Vec<String>, project: &Path) -> Result<Option<String>> {
 
     match args.first().map(String::as_str) {
         Some(script) if Path::new(script).extension().is_some_and(|it| it == "py") => {
-            let text = fs::read_to_string(script).unwrap_or_default();
+            let text =
+                mesh30k_text::read(Path::new(script), ENVIRONMENT_BYTES_MAX).unwrap_or_default();
             ensure!(
                 !text.lines().any(|line| line == "# /// script"),
                 "{script} declares its own dependencies; write them to a file with `{} -o \

@@ -14,7 +14,6 @@ use mesh30k_ledger::state_receipt::{MAX_KEY_BYTES, StateReceipt};
 use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Height, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_ledger::validator_set_change::signers;
 use mesh30k_ledger::{export, query};
-use mesh30k_terminal::read_text;
 use mesh30k_text::CommandLine;
 use mesh30k_types::json::parse_untrusted;
 use serde::Serialize;
@@ -133,7 +132,7 @@ const fn height(receipt: &StateReceipt) -> Height {
 /// Verifies a file that holds either a receipt or a state proof.
 pub(crate) fn verify(file: &Path, genesis: &Path) -> Result<Output> {
     let genesis: Genesis = read_json(genesis)?;
-    let text = read_text(file, FILE_BYTES_MAX)?;
+    let text = mesh30k_text::read(file, FILE_BYTES_MAX)?;
     let value: Value = parse(file, &text)?;
 
     let has = |field: &str| value.get(field).is_some();
@@ -293,7 +292,7 @@ impl ProvenBlock {
 
 /// Reads and parses a JSON file.
 fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    parse(path, &read_text(path, FILE_BYTES_MAX)?)
+    parse(path, &mesh30k_text::read(path, FILE_BYTES_MAX)?)
 }
 
 fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T> {

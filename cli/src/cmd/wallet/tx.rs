@@ -10,7 +10,7 @@ use mesh30k_client::wallet::{FINAL_TIMEOUT, WalletError};
 use mesh30k_home::keys::keystore::KeyKind;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_terminal::{or_dash, read_text, sentence};
+use mesh30k_terminal::{or_dash, sentence};
 use mesh30k_text::CommandLine;
 use serde_json::{Value, json};
 
@@ -70,7 +70,7 @@ impl Tx {
 }
 
 fn read(path: &Path) -> Result<TransactionFile> {
-    TransactionFile::parse(&read_text(path, FILE_BYTES_MAX)?)
+    TransactionFile::parse(&mesh30k_text::read(path, FILE_BYTES_MAX)?)
         .with_context(|| path.display().to_string())
 }
 

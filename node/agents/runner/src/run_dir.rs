@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow};
 use mesh30k_api::work::STATE_BYTES_MAX;
-use mesh30k_terminal::read_text;
 
 /// Guard for the private temporary directory. Dropping it removes the directory.
 ///
@@ -38,7 +37,8 @@ impl RunDir {
     }
 
     pub(super) fn read_state(&self) -> Result<String> {
-        read_text(&self.state_file(), STATE_BYTES_MAX as u64)
+        let path = self.state_file();
+        Ok(mesh30k_text::read(&path, STATE_BYTES_MAX as u64)?)
     }
 
     /// Creates a working directory with a link to each entry of `home`. Relative paths keep working

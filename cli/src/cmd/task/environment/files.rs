@@ -17,7 +17,6 @@ use mesh30k_client::blobs::{LocalEntry, LocalTree};
 use mesh30k_ledger::types::Hash;
 use mesh30k_native::environment::{CondaSolution, LocalTools, Manifest, PythonVersion, Wheel};
 use mesh30k_native::remove_tree;
-use mesh30k_terminal::read_text;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, EnvironmentKind};
 use toml::Table;
@@ -114,7 +113,7 @@ fn pyproject(dir: &Path) -> Result<Table> {
     if !path.exists() {
         return Ok(Table::new());
     }
-    toml::from_str(&read_text(&path, ENVIRONMENT_BYTES_MAX)?)
+    toml::from_str(&mesh30k_text::read(&path, ENVIRONMENT_BYTES_MAX)?)
         .with_context(|| format!("cannot read {}", path.display()))
 }
 
@@ -160,7 +159,7 @@ impl EnvironmentFile {
                  pyproject.toml, a setup.py or `none`, not {argument}"
             ),
         };
-        let text = read_text(&path, ENVIRONMENT_BYTES_MAX)?;
+        let text = mesh30k_text::read(&path, ENVIRONMENT_BYTES_MAX)?;
         Ok(Self {
             path,
             content: Content::List { kind, text },
@@ -272,7 +271,8 @@ impl EnvironmentFile {
 
     /// Returns the version in `.python-version`. That file may also name a program, which is ignored.
     fn pinned_python(&self) -> Option<PythonVersion> {
-        let text = fs::read_to_string(self.path.with_file_name(PYTHON_VERSION)).ok()?;
+        let path = self.path.with_file_name(PYTHON_VERSION);
+        let text = mesh30k_text::read(&path, ENVIRONMENT_BYTES_MAX).ok()?;
         text.lines()
             .filter(|line| !line.starts_with('#'))
             .find_map(|line| line.trim().get(line.trim().find("3.")?..)?.parse().ok())
@@ -585,5 +585,26 @@ impl Build<'_> {
     fn uv(&self, dir: &Path, args: &[&str]) -> Result<String, Failure> {
         let dir = format!("--directory={}", dir.display());
         self.tools.uv(&[args, &[dir.as_str()]].concat())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_of_packages_may_be_utf16() {
+        let dir = tempfile::tempdir().unwrap();
+        for (name, written) in [
+            ("requirements.txt", "six==1.17.0\r\n"),
+            ("environment.yml", "dependencies:\r\n  - zlib\r\n"),
+        ] {
+            let path = dir.path().join(name);
+            let units = [0xfeff].into_iter().chain(written.encode_utf16());
+            fs::write(&path, Vec::from_iter(units.flat_map(u16::to_le_bytes))).unwrap();
+            let file = EnvironmentFile::named(path.to_str().unwrap()).unwrap();
+            assert!(matches!(&file.content, Content::List { text, .. } if text == written));
+            assert!(file.is_self_contained());
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use mesh30k_native::environment::PythonVersion;
+use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
 
 use super::conda::CONDA_META;
 use super::installed::{Prefix, python_version};
@@ -54,7 +55,8 @@ fn behind_shims(dir: &Path) -> Vec<PathBuf> {
         .map(|dir| dir.join(".python-version"))
         .chain([dir.with_file_name("version")]);
     let selected = env::var("PYENV_VERSION").ok().filter(|it| !it.is_empty());
-    let selected = selected.or_else(|| files.find_map(|file| fs::read_to_string(file).ok()));
+    let selected = selected
+        .or_else(|| files.find_map(|file| mesh30k_text::read(&file, ENVIRONMENT_BYTES_MAX).ok()));
 
     // `3.12` selects the newest `3.12.N`.
     let installed = names_in(&versions);

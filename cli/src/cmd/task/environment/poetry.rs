@@ -1,11 +1,12 @@
 //! Finds the virtual environment that `poetry run` uses. Poetry is not asked, because it runs a
 //! project's plugins and its interpreter.
 
+use std::env;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
+use mesh30k_types::native::ENVIRONMENT_BYTES_MAX;
 use sha2::{Digest as _, Sha256};
 use toml::{Table, Value};
 
@@ -104,12 +105,14 @@ fn own_dir(name: &str, default: &str) -> PathBuf {
 
 /// Returns an empty table for a missing file, and for one with which Poetry would not start.
 fn read_table(path: &Path) -> Table {
-    let text = fs::read_to_string(path).unwrap_or_default();
+    let text = mesh30k_text::read(path, ENVIRONMENT_BYTES_MAX).unwrap_or_default();
     toml::from_str(&text).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -18,7 +18,6 @@ use mesh30k_client::tasks::{agent_task, task, wasm_task};
 use mesh30k_home::config::running::data_home;
 use mesh30k_ledger::types::Hash;
 use mesh30k_sandbox::{check_module_header, programs};
-use mesh30k_terminal::read_text;
 use mesh30k_text::{CommandLine, nearest};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{JobError, MODULE_BYTES_MAX, Mount};
@@ -331,8 +330,8 @@ fn store_download(client: &ApiClient, url: &str, checksum: Checksum) -> Result<B
     let blob_hash = match checksum {
         Checksum::Blake3(hash) => Some(hash),
         Checksum::Sha256(sha256) => alias_file(&sha256)
-            .and_then(|file| read_text(&file, 64))
             .ok()
+            .and_then(|file| mesh30k_text::read(&file, 64).ok())
             .and_then(|text| text.parse().ok()),
     };
     if let Some(hash) = blob_hash

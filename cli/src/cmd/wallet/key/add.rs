@@ -8,7 +8,6 @@ use mesh30k_client::ssh_agent::{SshAgentKey, parse_public_key};
 use mesh30k_home::keys::keystore::{Kdf, KeyEntry, KeyKind, KeyName};
 use mesh30k_ledger::key_policy::{KeyPolicy, MAX_KEYS};
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_terminal::read_text;
 
 use crate::exit::UsageError;
 use crate::output::note;
@@ -52,7 +51,7 @@ impl AddArgs {
     pub(super) fn run(self, session: &Session) -> Result<KeyEntry> {
         let name: KeyName = self.name.parse()?;
         let (kind, policy) = if let Some(path) = &self.ssh_agent {
-            let key = parse_public_key(&read_text(path, SSH_KEY_BYTES_MAX)?);
+            let key = parse_public_key(&mesh30k_text::read(path, SSH_KEY_BYTES_MAX)?);
             let key = key.map_err(|error| UsageError(format!("{}: {error}", path.display())))?;
             if let Err(error) = SshAgentKey::find(key) {
                 note(format_args!("Warning: {error}."));

@@ -8,7 +8,7 @@ use clap::Args;
 use mesh30k_chain::offences::offences;
 use mesh30k_ledger::finality::{SignedMessageKind, SigningSlot};
 use mesh30k_ledger::operation::{Operation, ProveEquivocation};
-use mesh30k_terminal::{or_dash, read_text, sentence};
+use mesh30k_terminal::{or_dash, sentence};
 
 use crate::exit::UsageError;
 use crate::output::note;
@@ -30,7 +30,7 @@ pub(crate) struct ProveArgs {
 }
 
 pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
-    let proven = offences(read_text(&args.file, FILE_BYTES_MAX)?.as_bytes());
+    let proven = offences(mesh30k_text::read(&args.file, FILE_BYTES_MAX)?.as_bytes());
     let proven = proven.map_err(|error| {
         UsageError(format!(
             "{}: {}",

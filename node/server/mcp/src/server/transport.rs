@@ -41,8 +41,9 @@ pub(super) fn parse_bounded(json: &[u8]) -> serde_json::Result<Value> {
 /// Parses a message. A tool call's `arguments` may be null, an empty string or list, or a string of
 /// JSON.
 pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Value> {
-    let mut message: Value =
-        parse_bounded(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))?;
+    // The parser reports bytes that are not text as a syntax error.
+    let text = mesh30k_text::decode(bytes);
+    let mut message = parse_bounded(text.as_deref().map_or(bytes, str::as_bytes))?;
     if let Some(arguments) = message.pointer_mut("/params/arguments") {
         if let Some(decoded) = arguments
             .as_str()
