@@ -25,9 +25,9 @@ pub const MERGE_ARGUMENTS: &str = "--local -- --merge";
 /// The totals of one grid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GridTotal {
-    /// Number of hourly rows.
+    /// Number of hours with a reported value.
     pub hours: u64,
-    /// Wind energy, in kWh. An hour without a reported value counts as 0.
+    /// Wind energy, in kWh.
     pub wind_kwh: i64,
 }
 
@@ -106,8 +106,10 @@ pub fn reference(csv: &[u8]) -> Result<GridTotals> {
     for row in csv::Reader::from_reader(csv).deserialize() {
         let row: Row = row?;
         let total = totals.entry(row.ba).or_default();
-        total.hours += 1;
-        total.wind_kwh += row.wnd_mwh.map_or(0, kwh);
+        if let Some(mwh) = row.wnd_mwh {
+            total.hours += 1;
+            total.wind_kwh += kwh(mwh);
+        }
     }
     Ok(totals)
 }
@@ -123,9 +125,10 @@ mod tests {
     #[test]
     fn embedded_data_matches_readme() {
         let totals = reference(&input().unwrap()).unwrap();
+        // 25 of the 6 x 5,832 hours were not reported.
         assert_eq!(
             totals.values().map(|grid| grid.hours).collect::<Vec<_>>(),
-            [5_832; 6]
+            [5_832, 5_832, 5_829, 5_832, 5_832, 5_810]
         );
     }
 
@@ -133,11 +136,11 @@ mod tests {
     fn parsed_output_is_comparable_with_reference() {
         let expected = reference(b"ba,wnd_mwh\nPJM,0.1\nCISO,7\nPJM,\nPJM,0.2\n").unwrap();
         assert_eq!(
-            parse_output(b"CISO,1,7.000\nPJM,3,0.300\n").unwrap(),
+            parse_output(b"CISO,1,7.000\nPJM,2,0.300\n").unwrap(),
             expected
         );
         assert_ne!(
-            parse_output(b"CISO,1,7.000\nPJM,3,0.301\n").unwrap(),
+            parse_output(b"CISO,1,7.000\nPJM,2,0.301\n").unwrap(),
             expected
         );
         assert!(parse_output(b"CISO,1\n").is_err());

@@ -142,7 +142,7 @@ async fn colstats_gives_the_same_totals_in_parts() {
         "\"two\nlines\",Oslo,1.5\r\n,\"Say \"\"hi\"\", Rome\",-0.25\r\n",
         "x,Oslo,\"2.0005\"\n\nx,Bern,NA\nx,Oslo,10",
     ];
-    let expected = "Bern,1,0.000\nOslo,3,13.501\n\"Say \"\"hi\"\", Rome\",1,-0.250\n";
+    let expected = "Bern,0,0.000\nOslo,3,13.5005\n\"Say \"\"hi\"\", Rome\",1,-0.250\n";
     assert_eq!(
         run("city delay", &[header, &parts.concat()].concat())
             .await
@@ -156,10 +156,58 @@ async fn colstats_gives_the_same_totals_in_parts() {
     assert_eq!(run("--merge", &partial).await.stdout, expected);
     assert_eq!(
         run("--mean", &partial).await.stdout,
-        expected.replace("13.501", "4.500")
+        expected
+            .replace("13.5005", "4.5002")
+            .replace("Bern,0,0.000", "Bern,0,")
     );
     assert_eq!(
         run("town delay", header).await.stderr,
-        "colstats: the header has no column named town\n"
+        "colstats: the header has no column named town; the input starts with \
+         `note,city,\"delay\"`\n"
     );
+}
+
+#[tokio::test]
+async fn colstats_reads_tables_as_people_save_them() {
+    let host = Host::new();
+    for (option, table) in [
+        ("", "k,v\na,1500\na,2.5\n"),
+        ("", "k,v\na,1.5e3\na,25E-1\n"),
+        ("", "k,v\na,\"1,500.00\"\na,+2.50\n"),
+        ("", "k,v\na,1500\na,\na,NA\na,nan\n,\na,2.5"),
+        ("", "\u{feff}sep=;\r\nk;v\r\na;1.500,00\r\na;2,5\r\n"),
+        ("", "Sales\t\r\rv\tk\r1\u{a0}500\ta\r2.5\ta\r"),
+        ("", "k, v\n\"a\", 1500\n\u{feff}k, v\na , 2.5\n"),
+        ("--decimal-point", "k,v\na,\"1,500\"\na,2.5\n"),
+        ("--decimal-comma", "k|v\na|1.500\na|2,5\n"),
+    ] {
+        let job = host.job(COLSTATS, &format!("k v {option}"), table);
+        assert_eq!(host.run(job).await.stdout, "a,2,1502.500\n", "{table:?}");
+    }
+
+    let small = host.job(COLSTATS, "--mean", "a,2,0.0004\na,1,-0.0003\n");
+    assert_eq!(host.run(small).await.stdout, "a,3,0.0000333\n");
+}
+
+#[tokio::test]
+async fn colstats_names_what_it_cannot_read() {
+    let host = Host::new();
+    for (table, cause) in [
+        ("k,v\na,\"1,500\"", "`1,500` is ambiguous"),
+        ("k;v\na;1.500", "`1.500` is ambiguous"),
+        ("k\tv\na\t2,25", "`2,25` is a number only with a decimal"),
+        ("k,v\na,1\na,$5", "line 3 of this part, `a,$5`: `$5` is not"),
+        ("k,v\na,1e36", "`1e36` has more than 36 digits"),
+        ("k,v\na,9e35\na,9e35", "the sum of `a` has more than 36"),
+        ("k,v\na,1,500", "expected 2 cells, found 3"),
+        ("k,v\n\"a,1\nb,2", "a quote is not closed"),
+        ("k,v,v\na,1,2", "`v` names several columns"),
+        ("a,1\nk,v\na,2", "the lines above this header may be data"),
+        ("k\0,\0v\0", "UTF-16"),
+    ] {
+        let output = host.run(host.job(COLSTATS, "k v", table)).await;
+        assert!(output.stderr.contains(cause), "{output:?}");
+        assert_eq!(output.execution.exit, Exit::Code(1), "{table:?}");
+        assert_eq!(output.stdout, "", "{table:?}");
+    }
 }
