@@ -18,6 +18,7 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
+use mesh30k_sandbox::programs;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::ENGINE_VERSION;
@@ -84,7 +85,13 @@ pub(crate) fn reuse_key(call: &Call) -> Option<Hash> {
     if Kind::of(&call.action) != Some(Kind::Wasm) {
         return None;
     }
-    cache_key(call, &json!(ENGINE_VERSION))
+
+    // The name of a built-in program stays the same when a release changes its module.
+    let variant = match call.arguments.word("program").and_then(programs::built_in) {
+        Some((_, module)) => json!([ENGINE_VERSION, Hash::of(module)]),
+        None => json!(ENGINE_VERSION),
+    };
+    cache_key(call, &variant)
 }
 
 /// Like [`reuse_key`], for a call to a model. `files` has the models that may answer it now.
@@ -237,6 +244,15 @@ mod tests {
                 .iter()
                 .all(|action| Kind::of(action).is_some())
         );
+    }
+
+    #[test]
+    fn built_in_program_is_reused_only_with_the_same_module() {
+        let program = [("program", Value::text("builtin:colstats"))];
+        let call = call("wasm.run", "x", &program);
+        let key = |module| cache_key(&call, &json!([ENGINE_VERSION, Hash::of(module)]));
+        assert_eq!(reuse_key(&call), key(programs::COLSTATS));
+        assert_ne!(reuse_key(&call), key(programs::TOOLBOX));
     }
 
     #[test]
