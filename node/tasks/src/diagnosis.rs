@@ -242,6 +242,11 @@ mod tests {
     }
 
     #[test]
+    fn host_without_gpus_learns_which_ones_do_not_count() {
+        assert!(gpus(&[]).cause.contains("neither MIG instances nor"));
+    }
+
+    #[test]
     fn entry_that_matches_nobody_is_a_warning() {
         let severity = |list: &str, members: &[&str]| {
             let config = Layers::new()
