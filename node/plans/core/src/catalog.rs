@@ -39,17 +39,16 @@ impl Catalog {
 
     /// Returns the entry of [`Self::denied`] that forbids an action.
     pub fn denial(&self, action: &Action) -> Option<&str> {
-        let matches = |entry: &str, name: &str| match entry.strip_suffix('*') {
-            Some(prefix) => name.starts_with(prefix),
-            None => name == entry,
-        };
         let mut entries = self.denied.iter().map(String::as_str);
-        entries.find(|entry| {
-            action
-                .capabilities
-                .iter()
-                .chain([&action.name])
-                .any(|name| matches(entry, name))
-        })
+        entries.find(|entry| denies(entry, action))
     }
+}
+
+/// Returns whether an entry of [`Catalog::denied`] matches an action or one of its capabilities.
+pub fn denies(entry: &str, action: &Action) -> bool {
+    let mut names = action.capabilities.iter().chain([&action.name]);
+    names.any(|name| match entry.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => name == entry,
+    })
 }

@@ -42,6 +42,18 @@ const RESERVED: [&str; 15] = [
 ];
 
 impl Action {
+    /// Returns what comes before the dot in the names of an agent's tools.
+    pub fn group_of(agent: &str) -> String {
+        let mut group = identifier(agent);
+        let is_built_in = Self::built_in()
+            .iter()
+            .any(|it| it.name.split('.').next() == Some(&group));
+        if is_built_in || RESERVED.contains(&group.as_str()) {
+            group.push('_');
+        }
+        group
+    }
+
     /// Returns the action that calls `tool` on the attached agent `agent`.
     ///
     /// - The name is `AGENT.TOOL`, with `_` for each character that a plan cannot use, and without
@@ -53,19 +65,12 @@ impl Action {
     /// - The result is a text: the job's output. That is the tool's text content, or else its
     ///   structured content as JSON.
     pub fn of_tool(agent: &str, tool: &Tool) -> Self {
-        let mut group = identifier(agent);
         let own = identifier(&tool.name);
         let short = own
-            .strip_prefix(&format!("{group}_"))
+            .strip_prefix(&format!("{}_", identifier(agent)))
             .filter(|rest| *rest == identifier(rest))
             .unwrap_or(&own);
-        let is_built_in = Self::built_in()
-            .iter()
-            .any(|it| it.name.split('.').next() == Some(&group));
-        if is_built_in || RESERVED.contains(&group.as_str()) {
-            group.push('_');
-        }
-        let name = format!("{group}.{short}");
+        let name = format!("{}.{short}", Self::group_of(agent));
 
         // The version changes with the tool's schema and its read-only flag.
         let mut schema = Json::Object(tool.input_schema.clone());

@@ -135,7 +135,7 @@ impl Plans {
             }
         })?;
         Ok(Catalog {
-            denied: policy.deny,
+            denied: policy.denied(),
             ..catalog(&self.0.services).await
         })
     }
@@ -329,7 +329,7 @@ impl Plans {
 /// These methods block.
 impl Shared {
     fn policy(&self) -> Result<Policy, PlanError> {
-        Policy::load(&self.services.data_dir)
+        Policy::load(&self.services)
     }
 
     fn row(&self, record: &Record) -> PlanRow {
