@@ -316,12 +316,12 @@ fn run_node(
     network: &NetworkFile,
     endpoints: &Endpoints,
 ) -> Result<Output> {
-    // Inside a word, `#` needs no quotes.
-    let join = format!(
-        "{}#{}",
-        CommandLine::new("mesh30k join").arg(format!("{}{NETWORK_FILE}", endpoints.url)),
+    let url = format!(
+        "{}{NETWORK_FILE}#{}",
+        endpoints.url,
         network.fingerprint_fragment()
     );
+    let join = CommandLine::new("mesh30k join").url(&url);
 
     let founder = read_account_key(&folder.account_key())?;
     let expires = TimeMs(wall_ms()).plus_ms(TOKEN_MS);

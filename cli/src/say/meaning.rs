@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use mesh30k_text::CommandLine;
+
 use super::form::Slots;
 
 /// A translated command. `Display` formats it with shell quoting.
@@ -89,17 +91,6 @@ fn filled(word: &str, slots: &Slots) -> Option<String> {
 
 impl fmt::Display for Translation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("mesh30k")?;
-        for word in &self.arguments {
-            if word
-                .chars()
-                .all(|letter| letter.is_ascii_alphanumeric() || "-_:.,/=".contains(letter))
-            {
-                write!(f, " {word}")?;
-            } else {
-                write!(f, " '{}'", word.replace('\'', r"'\''"))?;
-            }
-        }
-        Ok(())
+        write!(f, "{}", CommandLine::new("mesh30k").args(&self.arguments))
     }
 }

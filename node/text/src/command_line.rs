@@ -45,6 +45,17 @@ impl CommandLine {
         self.arg(path)
     }
 
+    /// Adds a URL as one word. The `#` before a fragment starts no comment there, and stays bare.
+    pub fn url(self, url: &str) -> Self {
+        match url.split_once('#') {
+            Some((base, fragment)) => {
+                let [base, fragment] = [base, fragment].map(|part| quote(part.as_ref()));
+                self.push(&format!("{base}#{fragment}"))
+            }
+            None => self.arg(url),
+        }
+    }
+
     /// Adds `NAME=value`, which sets a variable before a program or after `export`.
     pub fn variable(self, name: &'static str, value: impl AsRef<OsStr>) -> Self {
         self.push(&format!("{name}={}", quote(value.as_ref())))
@@ -109,6 +120,16 @@ mod tests {
             .variable("X", "a b;$c")
             .words("printenv X");
         assert_eq!(output_of(&command), "a b;$c\n");
+    }
+
+    #[test]
+    fn path_and_url_stay_one_word() {
+        let simulate = CommandLine::new("mesh30k plan simulate").path("my plan.plan");
+        assert_eq!(simulate.to_string(), "mesh30k plan simulate 'my plan.plan'");
+
+        let join = |url| CommandLine::new("join").url(url).to_string();
+        assert_eq!(join("http://a/b#12"), "join http://a/b#12");
+        assert_eq!(join("http://a/b?c&d#12"), "join 'http://a/b?c&d'#12");
     }
 
     #[test]

@@ -205,17 +205,9 @@ fn worsened_metric_gives_a_command_that_proposes_the_draft() {
         .lines()
         .find_map(|line| line.trim().strip_prefix("mesh30k "))
         .unwrap();
-    // Every second piece is inside double quotes.
-    let pieces = command.split('"').enumerate();
-    let words = pieces.flat_map(|(at, piece)| {
-        if at % 2 == 1 {
-            vec![piece]
-        } else {
-            piece.split_whitespace().collect()
-        }
-    });
-    let proposed = shell.run(&words.collect::<Vec<_>>());
-    assert_eq!(proposed.code, Some(0), "{proposed:?}");
+    shell
+        .paste("propose", &format!("mesh30k {command}\necho succeeded"))
+        .wait_for("succeeded");
     assert_eq!(
         draft().unwrap().unwrap().proposed_as,
         Some(1),

@@ -17,7 +17,7 @@ use mesh30k_models_core::calls::{ModelInfo, agent_name_of};
 use mesh30k_runner::program::Program;
 use mesh30k_runtime::private_file;
 use mesh30k_terminal::read_text;
-use mesh30k_text::CommandLine;
+use mesh30k_text::{CommandLine, with_nearest};
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
@@ -169,7 +169,7 @@ impl Definition {
                 .unwrap_or_default();
             DefinitionError::Syntax {
                 line: before.matches('\n').count() + 1,
-                message: error.message().replace('\n', " "),
+                message: with_nearest(error.message()).replace('\n', " "),
             }
         })?;
 
@@ -514,7 +514,7 @@ mod tests {
             ("person = true\ntimeout_s = 0", "between 1 and"),
             (
                 "person = true\nalow = ['owner']",
-                "line 2: unknown field `alow`",
+                "line 2: unknown field `alow` (did you mean `allow`?)",
             ),
             (
                 "command = ['a']\non_event = true\nslots = 1",

@@ -54,10 +54,5 @@ mod tests;
 
 /// Returns the candidate most similar to `name`, if it is close enough to be a typo.
 fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<String> {
-    let allowed = (name.len() / 3).max(2);
-    candidates
-        .map(|candidate| (strsim::damerau_levenshtein(name, candidate), candidate))
-        .filter(|(distance, _)| *distance <= allowed)
-        .min()
-        .map(|(_, candidate)| candidate.to_owned())
+    mesh30k_text::nearest(name, candidates).map(str::to_owned)
 }

@@ -20,6 +20,7 @@ use mesh30k_api::json::{count_values, error_text, parsed_bytes};
 use mesh30k_api::proposals::VOTERS_MAX;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_models_core::calls::REQUEST_BYTES_MAX;
+use mesh30k_text::with_nearest;
 use schemars::{JsonSchema, json_schema};
 use serde::de::DeserializeOwned;
 
@@ -136,7 +137,8 @@ impl<const BYTES_MAX: usize> RawBody<BYTES_MAX> {
 }
 
 fn invalid_json(error: serde_json::Error) -> ApiError {
-    ApiError::bad_request(format!("invalid JSON body: {}", error_text(&error)))
+    let reason = with_nearest(&error_text(&error));
+    ApiError::bad_request(format!("invalid JSON body: {reason}"))
 }
 
 impl<S: Send + Sync> FromRequest<S> for UnusedBody {

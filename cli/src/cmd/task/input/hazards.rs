@@ -199,7 +199,11 @@ pub(super) fn is_code(arg: &str, before: &[String]) -> bool {
         let takes_code = is_filter || between.iter().any(|word| is_code_option(word));
         let is_first_operand =
             between.iter().all(|word| word.starts_with('-')) && !arg.starts_with('-');
-        is_announced(arg, between) || takes_code && (has_syntax(arg) || is_first_operand)
+        let follows_file = between
+            .iter()
+            .any(|word| !has_syntax(word) && Path::new(word).extension().is_some());
+        is_announced(arg, between) && !follows_file
+            || takes_code && (has_syntax(arg) || is_first_operand)
     })
 }
 
@@ -375,6 +379,7 @@ mod tests {
         for args in [
             "gzip|-c|{}",
             "python|-m|tool|-c|{}",
+            "python|-u|tool.py|-c|{}",
             "flock|lock|cat|{}",
             "echo|Reading {name}",
             "cp|{}|out/{name} copy.txt",

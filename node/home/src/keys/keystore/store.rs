@@ -423,17 +423,8 @@ impl Keystore {
 
     fn not_found(&self, name: &KeyName) -> KeystoreError {
         let names = self.names().unwrap_or_default();
-        let nearest = names
-            .iter()
-            .map(|other| {
-                (
-                    strsim::damerau_levenshtein(other.as_str(), name.as_str()),
-                    other,
-                )
-            })
-            .filter(|(distance, _)| *distance <= 2)
-            .min()
-            .map(|(_, other)| other.to_string());
+        let nearest = mesh30k_text::nearest(name.as_str(), names.iter().map(KeyName::as_str))
+            .map(str::to_owned);
         KeystoreError::NotFound {
             name: name.to_string(),
             dir: self.dir.clone(),

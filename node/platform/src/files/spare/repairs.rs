@@ -6,7 +6,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-use mesh30k_text::decode;
+use mesh30k_text::{CommandLine, decode};
 use serde::de::IgnoredAny;
 
 use super::{
@@ -50,10 +50,9 @@ impl fmt::Display for Repair {
             }
             Self::Shortened { path, previous } => write!(
                 f,
-                "{0} was shortened or deleted; if you did not do that, run `mv {1} {0}` and \
-                 restart the node",
+                "{} was shortened or deleted; if you did not do that, run `{}` and restart the node",
                 path.display(),
-                previous.display()
+                CommandLine::new("mv").path(previous).path(path)
             ),
             Self::Unprotected { path, error } => write!(
                 f,

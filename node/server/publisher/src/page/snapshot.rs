@@ -10,6 +10,7 @@ use mesh30k_api::status::Status;
 use mesh30k_home::config::NetworkFile;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_terminal::{from_now, grouped, or_dash, percent, utc};
+use mesh30k_text::CommandLine;
 
 use super::histogram;
 use super::html::{Html, hint, html, panel};
@@ -86,10 +87,12 @@ impl Snapshot {
             .as_ref()
             .filter(|_| !self.join_urls.is_empty())
             .map(|file| {
-                let commands = self
-                    .join_urls
-                    .iter()
-                    .map(|url| html!("<p><code>mesh30k join {}</code></p>", url));
+                let commands = self.join_urls.iter().map(|url| {
+                    html!(
+                        "<p><code>{}</code></p>",
+                        CommandLine::new("mesh30k join").url(url).to_string()
+                    )
+                });
                 html!(
                     r#"{}<p class="hint">The network file is valid until {}.</p>"#,
                     commands.collect::<Html>(),
