@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
+use mesh30k_text::decode;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::json::parse_untrusted;
 use serde::{Deserialize, Serialize};
@@ -166,18 +167,22 @@ impl Value {
         })
     }
 
-    /// Returns a text as it is, a file's content, and any other value as JSON.
+    /// Returns a text or a file's content, decoded as a user's file is, and any other value as JSON.
     ///
     /// # Errors
-    /// Fails for a directory, an unknown value, a file that is not UTF-8 or exceeds
+    /// Fails for a directory, an unknown value, a file that is not text or exceeds
     /// [`TEXT_BYTES_MAX`], and JSON that exceeds [`JSON_BYTES_MAX`].
     pub fn to_text(&self, contents: &dyn Contents) -> Result<Arc<str>, ValueError> {
         match self {
-            Self::Text(text) => Ok(Arc::clone(text)),
+            // A small file is kept as a text, with any byte order mark.
+            Self::Text(text) => match decode(text.as_bytes()) {
+                Ok(decoded) if decoded.len() < text.len() => Ok(decoded.into()),
+                _ => Ok(Arc::clone(text)),
+            },
             Self::File(blob) if blob.size > TEXT_BYTES_MAX as u64 => {
                 Err(ValueError::FileTooLarge { bytes: blob.size })
             }
-            Self::File(blob) => String::from_utf8(contents.read(*blob)?)
+            Self::File(blob) => decode(&contents.read(*blob)?)
                 .map(Arc::from)
                 .map_err(|_| ValueError::NotUtf8),
             other => {

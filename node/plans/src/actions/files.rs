@@ -188,12 +188,14 @@ fn list(services: &Services, arguments: &Fields, output: &mut Output) -> Result<
     Ok(Value::List(tree.files().map(row).collect()))
 }
 
-/// Opens a file, or the text of any other value.
+/// Opens the bytes of a file or a text, or the JSON of any other value.
 pub(crate) fn open(services: &Services, value: &Value) -> Result<Box<dyn Read + Send>, Failure> {
     let Value::File(blob) = value else {
-        return Ok(Box::new(Cursor::new(Arc::<[u8]>::from(
-            value.to_text(services)?,
-        ))));
+        let text = match value {
+            Value::Text(text) => Arc::clone(text),
+            other => other.to_text(services)?,
+        };
+        return Ok(Box::new(Cursor::new(Arc::<[u8]>::from(text))));
     };
     let file = File::open(services.lease(*blob)?.path());
     Ok(Box::new(file.map_err(|error| {

@@ -110,6 +110,7 @@ impl Output {
     pub(crate) fn blob(&mut self, services: &Services, value: &Value) -> Result<BlobRef, Failure> {
         match value {
             Value::File(blob) => Ok(self.retain(services.lease(*blob)?)),
+            Value::Text(text) => self.bytes(services, text.as_bytes()),
             other => self.bytes(services, other.to_text(services)?.as_bytes()),
         }
     }

@@ -416,6 +416,20 @@ fn json_escapes_count_as_processed_data() {
 }
 
 #[test]
+fn file_is_decoded_where_a_text_is_needed() {
+    struct Utf16;
+    impl Contents for Utf16 {
+        fn read(&self, _: BlobRef) -> Result<Vec<u8>, ValueError> {
+            Ok(b"\xff\xfea\0".to_vec())
+        }
+    }
+
+    for value in [Value::text("\u{feff}a"), Value::File(BlobRef::of(b""))] {
+        assert_eq!(&*value.to_text(&Utf16).unwrap(), "a");
+    }
+}
+
+#[test]
 fn json_limit_includes_escapes() {
     let texts = Value::List(vec![Value::text(&"\u{1}".repeat(1 << 20)); 11].into());
     assert!(matches!(
