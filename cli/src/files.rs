@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_platform::files::{Access, AtomicFile};
-use mesh30k_terminal::read_text;
 use mesh30k_terminal::{ByteStream, Escapes};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -52,7 +51,7 @@ struct AnyFormat {
 /// Parses a JSON file of at most `bytes_max` bytes, and refuses a newer format. `what` describes
 /// the expected content for error messages.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, bytes_max: u64, what: &str) -> Result<T> {
-    let text = read_text(path, bytes_max)?;
+    let text = mesh30k_text::read(path, bytes_max)?;
     let shown = path.display();
     if let Ok(AnyFormat {
         format: found @ 2..,
@@ -184,6 +183,7 @@ pub(crate) fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::ExitCode;
 
     #[test]
     fn existing_cache_becomes_private() {
@@ -205,7 +205,7 @@ mod tests {
         assert!(failed.is_err() && home.path().read_dir().unwrap().next().is_none());
         create(&path, "first").unwrap();
         assert!(create(&path, "second").unwrap_err().is::<UsageError>());
-        assert_eq!(read_text(&path, 9).unwrap(), "first");
+        assert_eq!(mesh30k_text::read(&path, 9).unwrap(), "first");
     }
 
     #[test]
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn strips_bom_and_rejects_non_utf8() {
+    fn json_file_is_decoded_within_its_limit() {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("file");
         fs::write(&path, "\u{feff}{\"a\":\r\n1}\r\n").unwrap();
@@ -242,19 +242,15 @@ mod tests {
             read_json::<serde_json::Value>(&path, 20, "it").unwrap()["a"],
             1
         );
-        assert!(
-            read_text(&path, 13)
-                .unwrap_err()
-                .to_string()
-                .contains("more than 13 bytes")
-        );
+        let exit_code = |bytes_max| {
+            ExitCode::of(&read_json::<serde_json::Value>(&path, bytes_max, "it").unwrap_err())
+        };
+        assert_eq!(exit_code(13), ExitCode::Usage);
+        fs::write(&path, b"\"caf\xe9\"").unwrap();
+        assert_eq!(exit_code(20), ExitCode::Usage);
+
         // UTF-16, as written by PowerShell's `>`.
-        fs::write(&path, b"\xff\xfe{\0}\0").unwrap();
-        assert!(
-            read_text(&path, 20)
-                .unwrap_err()
-                .to_string()
-                .contains("save it as UTF-8")
-        );
+        fs::write(&path, b"\xff\xfe7\0").unwrap();
+        assert_eq!(read_json::<u8>(&path, 20, "it").unwrap(), 7);
     }
 }

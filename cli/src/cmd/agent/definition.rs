@@ -16,7 +16,6 @@ use mesh30k_models::upstream::{API_KEY_VARIABLE, Found};
 use mesh30k_models_core::calls::{ModelInfo, agent_name_of};
 use mesh30k_runner::program::Program;
 use mesh30k_runtime::private_file;
-use mesh30k_terminal::read_text;
 use mesh30k_text::{CommandLine, with_nearest};
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
@@ -135,6 +134,8 @@ pub(super) enum DefinitionError {
     Syntax { line: usize, message: String },
     #[error("set exactly one of `command`, `model` and `person`")]
     NotOneKind,
+    #[error("the `~` in `{0}` is not expanded; write an absolute path")]
+    Tilde(&'static str),
     #[error("`resident` needs a `command`")]
     ResidentWithoutCommand,
     #[error("`mcp` needs a `command`, and cannot be combined with `resident` or `skill`")]
@@ -155,7 +156,7 @@ pub(super) enum DefinitionError {
 impl Definition {
     /// Reads the file of a saved agent.
     pub(super) fn read(file: &Path) -> Result<Self> {
-        let text = read_text(file, DEFINITION_BYTES_MAX)?;
+        let text = mesh30k_text::read(file, DEFINITION_BYTES_MAX)?;
         Self::parse(&text)
             .map_err(|reason| UsageError(format!("{} is invalid: {reason}", file.display())).into())
     }
@@ -193,6 +194,15 @@ impl Definition {
             return Err(DefinitionError::Timeout {
                 timeout_s: definition.timeout_s,
             });
+        }
+        for (key, path) in [
+            ("command", definition.command.first().map(Path::new)),
+            ("directory", definition.directory.as_deref()),
+            ("api_key_file", definition.api_key_file.as_deref()),
+        ] {
+            if path.is_some_and(|path| path.starts_with("~")) {
+                return Err(DefinitionError::Tilde(key));
+            }
         }
         definition.check_subscription(true)?;
 
@@ -324,7 +334,7 @@ impl Definition {
                         CommandLine::new("chmod 600").path(file)
                     ));
                 }
-                read_text(file, API_KEY_BYTES_MAX)?
+                mesh30k_text::read(file, API_KEY_BYTES_MAX)?
             }
             None => match self
                 .environment
@@ -453,7 +463,7 @@ pub(in crate::cmd) fn restrict_to_owner(file: &Path) -> Result<()> {
         allow: Option<Spanned<Vec<Allowed>>>,
     }
 
-    let mut text = read_text(file, DEFINITION_BYTES_MAX)?;
+    let mut text = mesh30k_text::read(file, DEFINITION_BYTES_MAX)?;
     let located: Located = toml::from_str(&text)?;
     match located.allow {
         Some(callers) => text.replace_range(callers.span(), OWNER),
@@ -509,6 +519,11 @@ mod tests {
         for (text, words) in [
             ("", "exactly one of"),
             ("person = true\nmodel = 'm'", "exactly one of"),
+            ("command = ['~/bin/a']", "the `~` in `command`"),
+            (
+                "model = 'm'\napi_key_file = '~/key'",
+                "the `~` in `api_key_file`",
+            ),
             ("person = true\nresident = true", "needs a `command`"),
             ("person = true\nmcp = true", "`mcp` needs a `command`"),
             ("person = true\ntimeout_s = 0", "between 1 and"),
