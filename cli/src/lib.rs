@@ -39,7 +39,6 @@ mod screen;
 mod sending;
 mod session;
 mod signal;
-mod spreadsheet;
 mod time_zone;
 mod units;
 mod voters;

@@ -11,6 +11,7 @@ use std::io::{self, BufRead, Chain, Cursor, Read as _};
 use std::num::NonZeroUsize;
 
 use memchr::memchr_iter;
+use mesh30k_table::{Table, TableError};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::json::parse_untrusted;
 
@@ -36,7 +37,7 @@ const COMPRESSED: [&[u8]; 5] = [
 pub enum Format {
     /// Cut after a newline.
     Lines,
-    /// Cut after a newline outside quotes, and repeat the header in every part.
+    /// Cut after a newline outside quotes. Every part repeats the header, and any title above it.
     Csv,
     /// Cut after a multiple of this number of lines, whatever the text looks like.
     Records(NonZeroUsize),
@@ -85,6 +86,8 @@ pub enum SplitError {
     LongRecord { offset: usize, bytes_max: usize },
     #[error("cannot split the input: {0}")]
     Unsuitable(Content),
+    #[error("cannot find the header of the input: {0}")]
+    Header(#[from] TableError),
     #[error(
         "the last record has {found} of {expected} lines; check that the input is complete and has \
          no header"
@@ -187,21 +190,22 @@ impl<R: BufRead> Splitter<R> {
         }
     }
 
-    /// Reads the first record of a CSV file, with any empty lines before it.
+    /// Reads the header of a CSV file, with the lines above it.
     fn read_header(&mut self) -> Result<Vec<u8>, SplitError> {
         let mut header = Vec::new();
-        while self.format == Format::Csv {
-            let start = header.len();
-            let has_more = self.read_line(&mut header, RECORD_BYTES_MAX)?;
-            if !has_more
-                || header[start..]
-                    .iter()
-                    .any(|byte| !matches!(byte, b'\r' | b'\n'))
-            {
-                self.finish_record(&mut header)?;
-                break;
-            }
+        if self.format != Format::Csv {
+            return Ok(header);
         }
+
+        let head = mesh30k_text::preview(self.reader.get_ref().0.get_ref());
+        let lines_above = Table::with_header(&head)?.preamble().matches('\n').count();
+        for _ in 0..lines_above {
+            self.read_line(&mut header, RECORD_BYTES_MAX)?;
+        }
+
+        let mut names = Vec::new();
+        self.finish_record(&mut names)?;
+        header.extend(names);
         Ok(header)
     }
 
@@ -303,10 +307,8 @@ fn recognise(head: &[u8]) -> Option<Content> {
         return Some(Content::Binary);
     }
 
-    let text = head
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(head)
-        .trim_ascii_start();
+    let text = mesh30k_text::preview(head);
+    let text = text.as_bytes().trim_ascii_start();
     let headers = [
         ("<?xml", "XML"),
         ("##fileformat=VCF", "VCF"),
@@ -351,7 +353,7 @@ fn is_sequence(line: &[u8]) -> bool {
 }
 
 /// Tracks whether a growing CSV text ends inside a quoted field (RFC 4180). It visits only the
-/// quote characters.
+/// quote characters, and holds for every separator, so no cut depends on which one the file has.
 #[derive(Default)]
 struct Quotes {
     scanned_bytes: usize,
@@ -422,6 +424,11 @@ mod tests {
             all.extend(found.into_iter().skip(1));
         }
         all
+    }
+
+    /// A header that no generated row is wider than, so that it is not taken for a title.
+    fn wide_header() -> String {
+        "h,".repeat(80) + "h\n"
     }
 
     fn refusal(input: &[u8], format: Format) -> Option<SplitError> {
@@ -524,7 +531,8 @@ mod tests {
                 writer.write_record(row).unwrap();
                 writer.into_inner().unwrap()
             };
-            let rows: Vec<Vec<u8>> = rows.iter().map(encode).collect();
+            let header = vec!["first".to_owned(), "second".to_owned()];
+            let rows: Vec<Vec<u8>> = [&header].into_iter().chain(&rows).map(encode).collect();
             let mut expected = vec![rows[0].clone()];
             for row in &rows[1..] {
                 if expected.last().unwrap().len() - rows[0].len() >= size {
@@ -537,6 +545,7 @@ mod tests {
 
         #[test]
         fn malformed_csv_keeps_its_records(input in "(a|,|\"|\n|\r\n){0,50}", size in 1..12_u64) {
+            let input = wide_header() + &input;
             let parts = split(input.as_bytes(), Format::Csv, size);
             prop_assert_eq!(records_of_parts(&parts, b','), records(input.as_bytes(), b','));
         }
@@ -548,10 +557,32 @@ mod tests {
             format in prop::sample::select(vec![Format::Lines, Format::Csv]),
             size in 1..12_u64,
         ) {
+            let old = wide_header() + &old;
             let before = split(old.as_bytes(), format, size);
             let after = split([old, new].concat().as_bytes(), format, size);
             prop_assert!(after.len() >= before.len() && after.starts_with(&before[..before.len() - 1]));
         }
+    }
+
+    #[test]
+    fn every_part_has_the_header_below_a_title() {
+        for above in [
+            "# exported 2026-05-01\n",
+            "Runs,\r\n,\r\n",
+            "sep=,\n",
+            "Runs\n",
+            "\n",
+        ] {
+            let input = format!("{above}sample,rate\na,1\nb,2\n");
+            assert_eq!(
+                split(input.as_bytes(), Format::Csv, 1),
+                ["a,1", "b,2"].map(|row| format!("{above}sample,rate\n{row}\n").into_bytes())
+            );
+        }
+        assert!(matches!(
+            refusal(b"text\none, two\nthree, four\n", Format::Csv),
+            Some(SplitError::Header(_))
+        ));
     }
 
     #[test]

@@ -23,5 +23,5 @@ mod read;
 mod spelling;
 
 pub use self::command_line::CommandLine;
-pub use self::read::{NotText, ReadError, decode, read, read_from};
+pub use self::read::{NotText, ReadError, decode, preview, read, read_from};
 pub use self::spelling::{nearest, with_nearest};

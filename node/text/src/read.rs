@@ -57,6 +57,11 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     Ok(text)
 }
 
+/// Like [`decode`], for a look at the start of a file of any kind. Invalid bytes become U+FFFD.
+pub fn preview(start: &[u8]) -> Cow<'_, str> {
+    encoding_rs::UTF_8.decode(start).0
+}
+
 /// Reads and [decodes](decode) a file of at most `bytes_max` bytes.
 ///
 /// # Errors

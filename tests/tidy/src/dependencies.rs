@@ -7,8 +7,10 @@ use crate::tree::Tree;
 
 /// The pure crates, from the lowest layer to the highest. They build and run without a network, a
 /// database or an async runtime.
-const PURE: [&str; 17] = [
+const PURE: [&str; 19] = [
     "p2p/backoff",
+    "node/table",
+    "node/text",
     "ledger",
     "consensus/sim",
     "consensus",

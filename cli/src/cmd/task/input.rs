@@ -3,6 +3,7 @@
 //! The submodules find the program, the parts and the local files that the command line names.
 
 pub(super) mod array;
+mod decimals;
 mod each;
 pub(super) mod hazards;
 pub(crate) mod source;
@@ -26,6 +27,7 @@ use mesh30k_api::tasks::{PARTS_MAX, PartSpec};
 use mesh30k_client::blobs::{LocalTree, Selection};
 use mesh30k_client::manifest::Decisions;
 use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_table::DecimalMark;
 use mesh30k_tasks::split::{Format, Splitter};
 use mesh30k_types::blob::BlobRef;
 
@@ -33,7 +35,7 @@ use self::array::Array;
 use self::hazards::Draft;
 use self::source::{Kind, Restriction};
 use self::table::Table;
-use self::template::{CommandLine, Placeholder, Values};
+use self::template::{CommandLine, Placeholder, Values, placeholder_near};
 use self::tree::Root;
 use super::quantity;
 use crate::output::note;
@@ -97,6 +99,18 @@ pub(super) struct Input {
         help_heading = "Input"
     )]
     each: Option<PathBuf>,
+    /// The table of --each has decimal commas: pass 1.500,25 as 1500.25. Between semicolons, that
+    /// is the default.
+    #[arg(long, requires = "each", help_heading = "Input")]
+    decimal_comma: bool,
+    /// The table of --each has decimal points: pass a value such as 0,1 as it is written.
+    #[arg(
+        long,
+        requires = "each",
+        conflicts_with = "decimal_comma",
+        help_heading = "Input"
+    )]
+    decimal_point: bool,
     /// Run one part for each index, such as 1-500, 1,5,9 or 0-100:10; {index} in an argument is the
     /// index.
     #[arg(long, value_name = "INDICES", conflicts_with_all = ["each", "split"], help_heading = "Input")]
@@ -143,6 +157,18 @@ impl Division {
     /// Finds the placeholders in `args`, and fails for one that has no value.
     pub(super) fn command_line(&self, args: &[String]) -> Result<CommandLine> {
         let line = CommandLine::parse(args, self.columns());
+        if let Some(word) = line
+            .unknown
+            .as_ref()
+            .filter(|_| !matches!(self, Self::Whole))
+            && let Some(meant) = placeholder_near(word)
+        {
+            bail!(
+                "there is no placeholder {{{word}}} (did you mean {meant}?). For this very text, \
+                 write {{{{{word}}}}}"
+            );
+        }
+
         let first_used = |among: [Placeholder; 2]| {
             among
                 .into_iter()
@@ -224,7 +250,9 @@ impl Input {
                      lines --part-size 1"
                 );
             }
-            return Table::read(file, args).map(Division::Table);
+            let comma = self.decimal_comma.then_some(DecimalMark::Comma);
+            let mark = comma.or(self.decimal_point.then_some(DecimalMark::Point));
+            return Table::read(file, args, mark).map(Division::Table);
         }
 
         if let Some(dir) = &self.each {

@@ -6,7 +6,7 @@ use anyhow::Result;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{BatchTransfer, Operation, TransferItem};
 use mesh30k_ledger::types::Uftns;
-use mesh30k_terminal::{or_dash, read_text, sentence};
+use mesh30k_terminal::{or_dash, sentence};
 
 use crate::exit::UsageError;
 use crate::payments::{self, BadLines, Payment};
@@ -18,7 +18,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<Output> {
     let wrong = |bad_lines: BadLines| UsageError(format!("{}: {bad_lines}", path.display()));
-    let payments = payments::read(&read_text(path, FILE_BYTES_MAX)?).map_err(wrong)?;
+    let payments = payments::read(&mesh30k_text::read(path, FILE_BYTES_MAX)?).map_err(wrong)?;
     let transfers = resolve(session, &payments).map_err(wrong)?;
 
     let total = transfers

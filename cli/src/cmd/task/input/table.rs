@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
-use csv::ReaderBuilder;
 use mesh30k_api::tasks::PARTS_MAX;
-use mesh30k_terminal::{count, read_text};
+use mesh30k_table::{DecimalMark, Row};
+use mesh30k_text::nearest;
 
+use super::decimals;
 use super::hazards::Draft;
 use super::template::{Placeholder, Template, Values, looks_like_column};
 use crate::output::note;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Bounds the memory for a file of short values.
+const VALUES_MAX: usize = 10_000_000;
 /// A longer name of a part is cut, because it may become the name of a directory.
 const NAME_CHARS_MAX: usize = 60;
-/// The candidate delimiters. The most frequent one in the header is used, and the later one wins a
-/// tie.
-const DELIMITERS: [u8; 3] = [b';', b',', b'\t'];
 
 /// A table. A list has the columns `{}` and `{name}`.
 #[derive(Debug)]
@@ -26,68 +26,60 @@ pub(crate) struct Table {
     rows: Vec<Row>,
 }
 
-#[derive(Debug)]
-struct Row {
-    line: usize,
-    cells: Vec<String>,
-}
-
 impl Table {
     /// Reads a file, and checks that it has what the arguments name.
-    pub(crate) fn read(path: &Path, args: &[String]) -> Result<Self> {
-        let text = read_text(path, FILE_BYTES_MAX)?;
+    pub(crate) fn read(path: &Path, args: &[String], mark: Option<DecimalMark>) -> Result<Self> {
+        let text = mesh30k_text::read(path, FILE_BYTES_MAX)?;
         let extension = path
             .extension()
             .unwrap_or_default()
             .to_string_lossy()
             .to_lowercase();
-        Self::parse(&text, &extension, args).with_context(|| format!("--each {}", path.display()))
+        Self::parse(&text, &extension, args, mark)
+            .with_context(|| format!("--each {}", path.display()))
     }
 
-    fn parse(text: &str, extension: &str, args: &[String]) -> Result<Self> {
+    fn parse(
+        text: &str,
+        extension: &str,
+        args: &[String],
+        mark: Option<DecimalMark>,
+    ) -> Result<Self> {
         if text.contains('\0') {
             bail!(
                 "this is not a text file in UTF-8; to give a job one file, use --input or --mount"
             );
         }
 
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        let first = text
-            .lines()
-            .find(|line| !line.trim().is_empty())
-            .context("the file is empty")?;
+        if mesh30k_table::lines(text).next().is_none() {
+            bail!("the file is empty");
+        }
 
-        // Guess the delimiter from the first line, outside quotes.
-        let unquoted: String = first.split('"').step_by(2).collect();
-        let frequent = DELIMITERS
-            .into_iter()
-            .max_by_key(|it| unquoted.matches(char::from(*it)).count());
-        let delimiter = match frequent {
-            Some(delimiter) if extension != "tsv" => delimiter,
-            _ => b'\t',
+        // The header is the row that has the names in the arguments.
+        let used_names =
+            |names: &[String]| names.iter().filter(|it| is_used_column(it, args)).count();
+        let source = match mesh30k_table::Table::with_known_header(text, used_names) {
+            Some(source) => source,
+            None if matches!(extension, "csv" | "tsv") => mesh30k_table::Table::with_header(text)?,
+            None => {
+                let list = Self::of_lines(text);
+                list.check_arguments(args, None)?;
+                list.check_rows()?;
+                return Ok(list);
+            }
         };
 
-        let mut words = first
-            .split(char::from(delimiter))
-            .map(|word| word.trim().trim_matches('"'));
-        let has_header =
-            matches!(extension, "csv" | "tsv") || words.any(|word| is_used_column(word, args));
-
-        let table = if has_header {
-            Self::with_header(&text, delimiter)?
-        } else {
-            Self::of_lines(&text)
-        };
-
-        table.check_arguments(args, has_header)?;
+        let mut table = Self::of_rows(&source)?;
+        let used = table.check_arguments(args, Some(source.header_line()))?;
+        if decimals::convert(&mut table.rows, &used, source.separator(), mark)? && mark.is_none() {
+            note("hint: decimal commas are passed as points; to keep them, add --decimal-point");
+        }
         table.check_rows()?;
         Ok(table)
     }
 
     fn of_lines(text: &str) -> Self {
-        let lines = (1..)
-            .zip(text.lines().map(str::trim))
-            .filter(|(_, value)| !value.is_empty());
+        let lines = mesh30k_table::lines(text);
         let rows = lines.take(PARTS_MAX + 1).map(|(line, value)| {
             let path = Path::new(value);
             let stem = path
@@ -110,54 +102,19 @@ impl Table {
         }
     }
 
-    /// Parses a CSV or TSV table. Each row must be one line, so that a stray quote cannot swallow
-    /// the following rows.
-    fn with_header(text: &str, delimiter: u8) -> Result<Self> {
-        let mut builder = ReaderBuilder::new();
-        let records = builder
-            .delimiter(delimiter)
-            .has_headers(false)
-            .flexible(true);
-        let lines = (1..)
-            .zip(text.lines())
-            .filter(|(_, content)| !content.is_empty());
-
-        // Append a newline. It becomes part of a value if the last line has an unclosed quote,
-        // which is then detected below.
-        let ended = format!("{text}\n");
-        let mut rows: Vec<Row> = Vec::new();
-        for ((line, _), record) in lines.zip(records.from_reader(ended.as_bytes()).into_records()) {
-            let record = record?;
-            if record.iter().any(|cell| cell.contains('\n')) {
-                bail!("a quote in line {line} is not closed; a value cannot have several lines");
-            }
-
-            let cells: Vec<_> = record.iter().map(|cell| cell.trim().to_owned()).collect();
-            if cells.iter().all(String::is_empty) {
-                continue;
-            }
-            if let Some(header) = rows
-                .first()
-                .filter(|header| header.cells.len() != cells.len())
-            {
-                bail!(
-                    "line {line} has {}, but the header has {}",
-                    count(cells.len(), "value"),
-                    header.cells.len()
-                );
-            }
-
-            rows.push(Row { line, cells });
-            if rows.len() > PARTS_MAX + 1 {
-                break;
+    fn of_rows(source: &mesh30k_table::Table<'_>) -> Result<Self> {
+        let columns = source.columns().to_vec();
+        let mut rows = Vec::new();
+        for row in source.rows().take(PARTS_MAX + 1) {
+            rows.push(row?);
+            if rows.len() * columns.len() > VALUES_MAX {
+                bail!("the table has more than {VALUES_MAX} values; remove the unused columns");
             }
         }
-
-        let mut rows = rows.into_iter();
-        Ok(Self {
-            columns: rows.next().context("the file is empty")?.cells,
-            rows: rows.collect(),
-        })
+        if columns.is_empty() {
+            bail!("the file is empty");
+        }
+        Ok(Self { columns, rows })
     }
 
     fn check_rows(&self) -> Result<()> {
@@ -182,45 +139,65 @@ impl Table {
         Ok(())
     }
 
-    fn check_arguments(&self, args: &[String], has_header: bool) -> Result<()> {
+    /// Returns the positions of the columns that the arguments use. A list has no `header_line`.
+    fn check_arguments(
+        &self,
+        args: &[String],
+        header_line: Option<usize>,
+    ) -> Result<BTreeSet<usize>> {
         let names: Vec<_> = self
             .columns
             .iter()
             .map(|column| format!("{{{}}}", column.escape_debug()))
             .collect();
-        let choices = if has_header {
-            format!("its first line names the columns {}", names.join(", "))
+        let choices = if let Some(line) = header_line {
+            format!("line {line} names the columns {}", names.join(", "))
         } else {
             "write {} for each line of a list, or add a first line that names the columns"
                 .to_owned()
         };
 
-        let mut uses_column = false;
+        let mut used_columns = BTreeSet::new();
         for arg in args {
             let template = Template::with_columns(arg, &self.columns);
             if let Some(word) = &template.unknown {
+                let hint = nearest(word, self.columns.iter().map(String::as_str))
+                    .filter(|name| !name.is_empty())
+                    .map(|name| format!(" (did you mean {{{}}}?)", name.escape_debug()))
+                    .unwrap_or_default();
                 bail!(
-                    "there is no column {{{word}}}; {choices}. For this very text, write \
+                    "there is no column {{{word}}}{hint}; {choices}. For this very text, write \
                      {{{{{word}}}}}"
                 );
             }
 
-            for used in template
-                .placeholders()
-                .filter(|used| *used != Placeholder::Index)
-            {
-                let Placeholder::Column(position) = used else {
-                    bail!("there is no column {used}; {choices}")
-                };
-                if names[position + 1..].contains(&names[position]) {
-                    bail!("several columns are named {}; rename one", names[position]);
+            for used in template.placeholders() {
+                match used {
+                    Placeholder::Column(position) => {
+                        if names[position + 1..].contains(&names[position]) {
+                            bail!("several columns are named {}; rename one", names[position]);
+                        }
+                        used_columns.insert(position);
+                    }
+                    Placeholder::Index => {
+                        if let Some(name) =
+                            names.iter().find(|it| it.eq_ignore_ascii_case("{index}"))
+                        {
+                            bail!(
+                                "{{index}} is ambiguous; write {name} for the column, or rename the \
+                                 column to get the part's number"
+                            );
+                        }
+                    }
+                    Placeholder::Path | Placeholder::Name => {
+                        bail!("there is no column {used}; {choices}")
+                    }
                 }
-                uses_column = true;
             }
 
             if let Some(name) = names
                 .iter()
-                .find(|name| has_header && arg.contains(&format!("${name}")))
+                .find(|name| header_line.is_some() && arg.contains(&format!("${name}")))
             {
                 note(format_args!(
                     "hint: ${name} is left for a shell; for the column, write {name}"
@@ -228,13 +205,13 @@ impl Table {
             }
         }
 
-        if !uses_column {
+        if used_columns.is_empty() {
             bail!(
                 "the command uses no value of this file; {choices}. To give a job the whole file, \
                  use --input"
             );
         }
-        Ok(())
+        Ok(used_columns)
     }
 
     /// Returns the part of each row. It is named after as few leading values as tell the rows
@@ -265,7 +242,8 @@ impl Table {
 /// Returns whether `word` could be the name of a column, and an argument has its placeholder.
 fn is_used_column(word: &str, args: &[String]) -> bool {
     let columns = [word.to_owned()];
-    looks_like_column(&word.replace(' ', "_"))
+    word.starts_with(|it: char| it.is_alphabetic() || it == '#')
+        && (looks_like_column(word) || word.contains(' '))
         && args.iter().any(|arg| {
             Template::with_columns(arg, &columns)
                 .placeholders()
@@ -292,7 +270,7 @@ mod tests {
 
     /// Returns `NAME=ARGUMENT` for each part.
     fn parts(text: &str, extension: &str, arg: &str) -> Result<Vec<String>> {
-        let table = Table::parse(text, extension, &[arg.to_owned()])?;
+        let table = Table::parse(text, extension, &[arg.to_owned()], None)?;
         let template = Template::with_columns(arg, &table.columns);
         Ok(table
             .drafts()
@@ -313,6 +291,43 @@ mod tests {
                 ["a=1,\"2", "b=3"],
                 "{text:?}"
             );
+        }
+    }
+
+    #[test]
+    fn saved_tables_give_the_values_that_the_user_meant() {
+        for text in [
+            "sample;learning rate\na;0,01\nb;0,5\n",
+            "sep=;\r\nSample;Learning Rate\r\na;0.01\r\nb;0.5\r\n",
+            "May,\n,\nsample, learning rate\na, \"0.01\"\nsample,learning rate\nb, \"0.5\"\n",
+            "sample,learning rate,note\na,0.01,\"two\nlines\"\nb,0.5,\"1,5\"\n",
+        ] {
+            let found = parts(text, "txt", "{sample} {learning rate}").unwrap();
+            assert_eq!(found, ["a=a 0.01", "b=b 0.5"], "{text:?}");
+        }
+        assert_eq!(
+            parts("# May\na\n#1\n", "txt", "{}").unwrap(),
+            ["a=a", "#1=#1"]
+        );
+        assert_eq!(
+            parts("a;gpus\nx;0,1\ny;0,1,2\n", "csv", "{gpus}").unwrap(),
+            ["x=0,1", "y=0,1,2"]
+        );
+    }
+
+    #[test]
+    fn option_settles_the_decimal_mark() {
+        for (mark, expected) in [
+            (DecimalMark::Point, "1.500,25"),
+            (DecimalMark::Comma, "1500.25"),
+        ] {
+            let table = Table::parse(
+                "a,b\nx,\"1.500,25\"\n",
+                "csv",
+                &["{b}".to_owned()],
+                Some(mark),
+            );
+            assert_eq!(table.unwrap().rows[0].cells[1], expected);
         }
     }
 
@@ -343,16 +358,42 @@ mod tests {
             (
                 "a,b\n\n1,2\n3\n",
                 "{a}",
-                "line 4 has 1 value, but the header has 2",
+                "line 4: the header has 2 columns, but this row has 1",
             ),
-            ("a,b\n1,\"2\n3,4\n", "{a}", "quote in line 2"),
-            ("a,b\n1,\"2", "{a}", "quote in line 2"),
+            ("a,b\n1,\"2\n3,4\n", "{a}", "line 2: a quote is not closed"),
+            ("a,b\n1,\"2", "{a}", "line 2: a quote is not closed"),
             ("a\n1\n2\n1\n", "{a}", "line 4 repeats line 2"),
             ("a,a\n1,2\n", "{a}", "several columns"),
             (
                 "sample\n1\n",
                 "{sample} {smaple}",
-                "no column {smaple}; its first line names the columns {sample}",
+                "no column {smaple} (did you mean {sample}?); line 1 names the columns {sample}",
+            ),
+            (
+                "a,learning rate\n1,2\n",
+                "{a} {lerning rate}",
+                "did you mean {learning rate}?",
+            ),
+            (
+                "a,rate (%)\n1,2\n",
+                "{a} {rate(%)}",
+                "did you mean {rate (%)}?",
+            ),
+            ("Index,a\n17,1\n", "{index} {a}", "{index} is ambiguous"),
+            (
+                "a,b\nx,\"0,5\"\n",
+                "{b}",
+                "line 2: the decimal mark of `0,5`",
+            ),
+            (
+                "a;b\nx;0,5\ny;0.25\n",
+                "{b}",
+                "line 2: the decimal mark of `0,5`",
+            ),
+            (
+                "a;b\nx;1.500\n",
+                "{b}",
+                "line 2: the decimal mark of `1.500`",
             ),
             ("ant\nbee\n", "{}", "no column {}"),
             ("a\n1\n", "{index}", "uses no value"),
@@ -366,7 +407,7 @@ mod tests {
 
     #[test]
     fn rows_beyond_the_limit_are_refused_and_not_dropped() {
-        let text = "a\n".repeat(PARTS_MAX + 2);
+        let text = "a\n".to_owned() + &"b\n".repeat(PARTS_MAX + 1);
         for arg in ["{a}", "{}"] {
             assert!(
                 parts(&text, "", arg)
@@ -379,9 +420,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_line_with_a_value_becomes_a_part(body in "[12,\" \n\r]{0,16}") {
-            if let Ok(parts) = parts(&format!("a,b\n{body}"), "csv", "{a}") {
-                prop_assert!(parts.len() >= body.split(['\n', '\r']).filter(|line| line.contains(['1', '2'])).count());
+        fn every_line_with_a_value_reaches_a_part(body in "[12,\" \n\r]{0,16}") {
+            if let Ok(table) = Table::parse(&format!("a,b\n{body}"), "csv", &["{a}".to_owned()], None) {
+                let values: String = table.rows.iter().map(|row| row.cells.join("\n") + "\n").collect();
+                let count = |text: &str| text.split(['\n', '\r']).filter(|line| line.contains(['1', '2'])).count();
+                prop_assert!(count(&values) >= count(&body));
             }
         }
     }

@@ -3,15 +3,18 @@
 //! No shell is involved: a value becomes part of exactly one argument. All other braces are
 //! ordinary text, and so are `${name}` and an empty object inside JSON. A second pair of braces, as
 //! in `{{name}}`, escapes a placeholder. With a table, any other `{word}` is taken for a misspelt
-//! column, and is escaped in the same way.
+//! column, and is escaped in the same way. Without one, only a word that is one typo away from a
+//! placeholder is.
 
 use std::fmt;
 
+use mesh30k_text::nearest;
 use serde::de::IgnoredAny;
 
 /// Statements of awk that look like a column.
-const AWK_STATEMENTS: [&str; 7] = [
-    "break", "continue", "exit", "getline", "next", "nextfile", "print",
+const AWK_STATEMENTS: [&str; 10] = [
+    "break", "continue", "delete", "exit", "getline", "next", "nextfile", "print", "printf",
+    "return",
 ];
 
 /// A value that differs between parts.
@@ -38,7 +41,7 @@ pub(crate) struct Values {
 pub(crate) struct Template {
     pieces: Vec<(String, Placeholder)>,
     tail: String,
-    /// The first `{word}` that the table does not have.
+    /// The first `{word}` that seems meant as a placeholder, but is none.
     pub(super) unknown: Option<String>,
 }
 
@@ -46,17 +49,25 @@ pub(crate) struct Template {
 #[derive(Debug, Default)]
 pub(crate) struct CommandLine {
     pub(crate) shared: Vec<String>,
+    /// The first `{word}` that seems meant as a placeholder, but is none.
+    pub(super) unknown: Option<String>,
     templates: Vec<Template>,
 }
 
 impl Placeholder {
     fn named(word: &str, columns: &[String]) -> Option<Self> {
-        match (columns.iter().position(|column| column == word), word) {
+        let exact = columns.iter().position(|column| column == word);
+        let in_other_case = || {
+            let position = columns.iter().position(|it| it.eq_ignore_ascii_case(word));
+            position.filter(|_| !AWK_STATEMENTS.contains(&word))
+        };
+
+        match (exact, word) {
             (Some(position), _) => Some(Self::Column(position)),
             (None, "") => Some(Self::Path),
-            (None, "name") => Some(Self::Name),
             (None, "index") => Some(Self::Index),
-            (None, _) => None,
+            (None, "name") => Some(in_other_case().map_or(Self::Name, Self::Column)),
+            (None, _) => in_other_case().map(Self::Column),
         }
     }
 }
@@ -90,14 +101,13 @@ impl Template {
 
     pub(crate) fn with_columns(arg: &str, columns: &[String]) -> Self {
         let is_json = arg != "{}" && serde_json::from_str::<IgnoredAny>(arg).is_ok();
-        let may_be_column = |word: &str| !columns.is_empty() && looks_like_column(word);
 
         let mut template = Self::default();
         let mut rest = arg;
         while let Some(next) = rest.chars().next() {
             let before = &arg[..arg.len() - rest.len()];
             if let Some((word, after)) = rest.strip_prefix('{').and_then(braced)
-                && (Placeholder::named(word, columns).is_some() || may_be_column(word))
+                && (Placeholder::named(word, columns).is_some() || is_misspelt(word, columns))
                 && let Some(after) = after.strip_prefix('}')
             {
                 // Doubled braces stand for the text itself.
@@ -115,7 +125,7 @@ impl Template {
             } else {
                 // Shells, curl and git have variables with these prefixes.
                 if let Some((word, _)) = braced(rest)
-                    && may_be_column(word)
+                    && is_misspelt(word, columns)
                     && !before.ends_with(['$', '%', '@', '^'])
                 {
                     template.unknown.get_or_insert_with(|| word.to_owned());
@@ -193,13 +203,43 @@ fn braced(text: &str) -> Option<(&str, &str)> {
     Some((word, rest.strip_prefix('}')?))
 }
 
+/// Returns whether `{word}`, which is no placeholder, seems meant as one.
+fn is_misspelt(word: &str, columns: &[String]) -> bool {
+    if columns.is_empty() {
+        return placeholder_near(word).is_some();
+    }
+    // A column such as `rate (%)` does not look like a name, and neither does its misspelling.
+    let unusual = columns
+        .iter()
+        .filter(|it| it.len() > 4 && !looks_like_column(it));
+    looks_like_column(word)
+        || (word.starts_with(char::is_alphabetic)
+            && nearest(word, unusual.map(String::as_str)).is_some())
+}
+
+/// Returns the placeholder that is at most one typo away. Python's f-strings have braces too.
+pub(super) fn placeholder_near(word: &str) -> Option<Placeholder> {
+    let word = word.to_lowercase();
+    [("name", Placeholder::Name), ("index", Placeholder::Index)]
+        .into_iter()
+        .find(|(name, _)| {
+            word.chars().all(char::is_alphabetic)
+                && word.starts_with(&name[..1])
+                && strsim::damerau_levenshtein(&word, name) <= 1
+        })
+        .map(|(_, placeholder)| placeholder)
+}
+
 /// Returns whether `{word}` is more likely a column than code.
 pub(super) fn looks_like_column(word: &str) -> bool {
     let is_name = word.starts_with(char::is_alphabetic)
         && word
             .chars()
-            .all(|c| c.is_alphanumeric() || "_-.".contains(c));
-    is_name && !word.contains("..") && !word.ends_with('-') && !AWK_STATEMENTS.contains(&word)
+            .all(|c| c.is_alphanumeric() || "_-. ".contains(c));
+    // Go's templates have words such as `json .Config`.
+    let is_code = word.contains("..") || word.contains(" .") || word.ends_with(['-', ' ']);
+    let first = word.split(' ').next().unwrap_or_default();
+    is_name && !is_code && !AWK_STATEMENTS.contains(&first)
 }
 
 /// Returns whether a JSON value follows `before`. `is_json` says that the whole argument is valid
@@ -226,6 +266,7 @@ impl CommandLine {
             .iter()
             .map(|arg| Template::with_columns(arg, columns))
             .collect();
+        let unknown = shared.iter().find_map(|template| template.unknown.clone());
         let shared_count = shared
             .iter()
             .take_while(|template| template.is_constant())
@@ -233,6 +274,7 @@ impl CommandLine {
         let templates = shared.split_off(shared_count);
         Self {
             shared: shared.into_iter().map(|template| template.tail).collect(),
+            unknown,
             templates,
         }
     }
@@ -241,7 +283,7 @@ impl CommandLine {
     pub(super) fn literal(args: &[String]) -> Self {
         Self {
             shared: args.to_vec(),
-            templates: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -316,7 +358,8 @@ mod tests {
         );
         for arg in [
             "${name} ${x}",
-            "NR>1{print} {print $1}",
+            "NR>1{print} {print $1} {print x} {delete seen}",
+            "{{json .Config}}",
             "a{3} {a,b}",
             "%{http_code}",
             "@{u}",
@@ -328,6 +371,21 @@ mod tests {
             );
         }
         assert_eq!(parse("reads/{nmae}.fq").unknown.unwrap(), "nmae");
+    }
+
+    #[test]
+    fn typo_in_a_placeholder_is_found_without_a_table() {
+        for word in ["nmae", "indx", "Index"] {
+            assert_eq!(
+                Template::parse(&format!("out/{{{word}}}")).unknown.unwrap(),
+                word
+            );
+        }
+        assert_eq!(
+            Template::parse("f'{num} {time} {game}' ${indx}").unknown,
+            None
+        );
+        assert_eq!(expand("{{names}}"), "{names}");
     }
 
     proptest! {

@@ -6,6 +6,7 @@ use mesh30k_agents_core::keywords::Keywords;
 use mesh30k_agents_core::{Description, InputSchema};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_models_core::checks::find_secret;
+use mesh30k_table::{DecimalMark, Number, Table};
 
 use crate::catalog::Catalog;
 
@@ -44,10 +45,20 @@ pub struct DescribedAgent {
 pub struct GivenFile {
     /// The path in the plan's folder.
     pub path: String,
-    /// The first lines. Empty if the file is not text, or if they seem to contain a secret.
+    /// The first lines, in a table from its header on. Empty if the file is not text, or if they
+    /// seem to contain a secret.
     pub head: Vec<String>,
     /// Empty unless this is a CSV file.
     pub columns: Vec<Column>,
+    pub(super) dialect: Dialect,
+}
+
+/// What SQLite must be told to import a CSV file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Dialect {
+    pub(super) separator: u8,
+    pub(super) header_line: usize,
+    pub(super) has_decimal_comma: bool,
 }
 
 /// A column of a CSV file.
@@ -134,11 +145,18 @@ impl GivenFile {
             path: path.to_owned(),
             head: Vec::new(),
             columns: Vec::new(),
+            dialect: Dialect {
+                separator: b',',
+                header_line: 1,
+                has_decimal_comma: false,
+            },
         };
 
-        let text = String::from_utf8_lossy(start);
-        let head: Vec<_> = text
-            .trim_start_matches('\u{feff}')
+        let text = mesh30k_text::preview(start);
+        let is_csv = path.to_lowercase().ends_with(".csv");
+        let table = is_csv.then(|| Table::with_header(&text).ok()).flatten();
+        let preamble = table.as_ref().map_or("", Table::preamble);
+        let head: Vec<_> = text[preamble.len()..]
             .lines()
             .take(HEAD_LINES_MAX)
             .collect();
@@ -152,11 +170,41 @@ impl GivenFile {
                 .iter()
                 .map(|line| line.chars().take(HEAD_LINE_CHARS_MAX).collect())
                 .collect();
-            if path.to_lowercase().ends_with(".csv") {
-                file.columns = columns(start).unwrap_or_default();
+            // SQLite would import a file with CR line ends as one row.
+            let ends_lines_with_cr = text.contains('\r') && !text.contains('\n');
+            if let Some(table) = table.filter(|_| !ends_lines_with_cr) {
+                file.describe_columns(&table);
             }
         }
         file
+    }
+
+    fn describe_columns(&mut self, table: &Table<'_>) {
+        let names = table.columns();
+        let distinct: BTreeSet<_> = names
+            .iter()
+            .filter(|name| name.len() <= COLUMN_BYTES_MAX)
+            .collect();
+        if distinct.len() != names.len() || names.len() > COLUMNS_MAX {
+            return;
+        }
+
+        let rows: Vec<_> = table.rows().map_while(Result::ok).take(100).collect();
+        let cells = rows.iter().flat_map(|row| &row.cells);
+        let mark = DecimalMark::of(cells.filter_map(|it| Number::parse(it)), table.separator());
+        self.dialect = Dialect {
+            separator: table.separator(),
+            header_line: table.header_line(),
+            has_decimal_comma: mark == Some(DecimalMark::Comma),
+        };
+
+        let columns = names.iter().enumerate().map(|(index, name)| Column {
+            name: name.clone(),
+            is_numeric: rows
+                .iter()
+                .all(|row| self.dialect.may_be_number(&row.cells[index])),
+        });
+        self.columns = columns.collect();
     }
 
     pub(super) fn is_program(&self) -> bool {
@@ -179,31 +227,16 @@ impl GivenFile {
     }
 }
 
-fn columns(start: &[u8]) -> Option<Vec<Column>> {
-    let mut reader = csv::Reader::from_reader(start);
-    let names = reader.headers().ok()?.clone();
-    let distinct: BTreeSet<_> = names
-        .iter()
-        .filter(|name| name.len() <= COLUMN_BYTES_MAX)
-        .collect();
-    if distinct.len() != names.len() || names.len() > COLUMNS_MAX {
-        return None;
+impl Dialect {
+    /// Returns whether a CSV field can be in a numeric column.
+    fn may_be_number(self, field: &str) -> bool {
+        let field = match self.has_decimal_comma {
+            true if field.contains('.') => return false,
+            true => &field.replace(',', "."),
+            false => field,
+        };
+        // A leading zero marks a code, such as a postcode.
+        let is_code = field.starts_with('0') && field.len() > 1 && !field.starts_with("0.");
+        field.is_empty() || (field.parse().is_ok_and(f64::is_finite) && !is_code)
     }
-
-    let rows: Vec<_> = reader.records().map_while(Result::ok).take(100).collect();
-    let columns = names.iter().enumerate().map(|(index, name)| Column {
-        name: name.to_owned(),
-        is_numeric: rows
-            .iter()
-            .filter_map(|row| row.get(index))
-            .all(may_be_number),
-    });
-    Some(columns.collect())
-}
-
-/// Returns whether a CSV field can be in a numeric column.
-fn may_be_number(field: &str) -> bool {
-    // A leading zero marks a code, such as a postcode.
-    let is_code = field.starts_with('0') && field.len() > 1 && !field.starts_with("0.");
-    field.is_empty() || (field.parse().is_ok_and(f64::is_finite) && !is_code)
 }

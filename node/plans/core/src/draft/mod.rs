@@ -25,6 +25,7 @@ mod error;
 mod failed_run;
 mod form;
 mod prompt;
+mod sqlite;
 #[cfg(test)]
 mod tests;
 mod writer;

@@ -7,7 +7,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::error::{ReplyError, StepError};
 use super::form::Form;
-use super::{Brief, GivenFile, STEPS_MAX};
+use super::{Brief, GivenFile, STEPS_MAX, sqlite};
 
 /// Writes one plan. Every text from the model becomes a string literal, so a reply cannot add
 /// syntax.
@@ -282,7 +282,7 @@ impl<'a> Writer<'a> {
         );
     }
 
-    /// Loads the tables that the query names. A plain `.import` would compare numbers as texts.
+    /// Loads the tables that the query names, and runs it.
     fn sql(&mut self, name: &str, query: &str) {
         let mut args = ["-csv", "-header", ":memory:"].map(str::to_owned).to_vec();
         let mut mounts = Map::new();
@@ -292,33 +292,7 @@ impl<'a> Writer<'a> {
         };
         for file in self.brief.data().filter(is_used) {
             let table = file.table();
-            let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
-            let kind = |is_numeric| if is_numeric { "numeric" } else { "text" };
-
-            let columns = file
-                .columns
-                .iter()
-                .map(|it| format!("{} {}", quoted(&it.name), kind(it.is_numeric)));
-            args.push(format!(
-                "create table `{table}` ({})",
-                columns.collect::<Vec<_>>().join(", ")
-            ));
-            args.push(format!(".import --csv --skip 1 /data/{table}.csv {table}"));
-
-            // An empty field in a numeric column becomes null.
-            let numeric = file
-                .columns
-                .iter()
-                .filter(|it| it.is_numeric)
-                .map(|it| quoted(&it.name));
-            let blanks = numeric
-                .map(|name| format!("{name} = nullif({name}, '')"))
-                .collect::<Vec<_>>()
-                .join(", ");
-            if !blanks.is_empty() {
-                args.push(format!("update `{table}` set {blanks}"));
-            }
-
+            args.extend(sqlite::import(file, &format!("/data/{table}.csv")));
             mounts.insert(format!("/data/{table}.csv"), file.path.as_str().into());
         }
 
