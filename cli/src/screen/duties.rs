@@ -6,6 +6,7 @@ use mesh30k_api::rewards::AwardRow;
 use mesh30k_ledger::features::awards::AwardStatus;
 use mesh30k_ledger::types::{AccountId, Declaration, Hash};
 use mesh30k_terminal::{Line, Tone, grouped};
+use mesh30k_text::CommandLine;
 
 use super::{command, label};
 use crate::session::NODE_KEY;
@@ -87,7 +88,7 @@ pub(crate) fn lines(
     let key_option = if key == NODE_KEY {
         String::new()
     } else {
-        format!(" --key {key}")
+        format!(" {}", CommandLine::new("--key").arg(key))
     };
 
     let mut lines = Vec::new();

@@ -14,6 +14,7 @@ use mesh30k_ledger::operation::{EnactProposal, Operation, Propose};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{ProposalId, SpanMs, TimeMs, visible};
 use mesh30k_terminal::or_dash;
+use mesh30k_text::CommandLine;
 
 use crate::exit::{RefusedError, UsageError};
 use crate::output::note;
@@ -119,8 +120,8 @@ impl Details {
             or_dash(row.height)
         ));
         out.hint(format_args!(
-            "Proposing is not voting. To vote, run: mesh30k gov vote {id} yes --key {}",
-            self.key
+            "Proposing is not voting. To vote, run: mesh30k gov vote {id} yes {}",
+            CommandLine::new("--key").arg(&self.key)
         ));
         out
     }
