@@ -18,6 +18,8 @@
 //! # Ok::<(), mesh30k_text::NotText>(())
 //! ```
 
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
 mod command_line;
 mod read;
 mod spelling;
