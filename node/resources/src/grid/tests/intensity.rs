@@ -158,11 +158,11 @@ fn forecast_keeps_the_plausible_coming_hours() {
         [297_000, 194_000]
     );
     assert_eq!(
-        read_forecast(&bytes, zone(), now.plus_ms(3 * HOUR_MS)),
+        read_forecast(text.as_bytes(), zone(), now.plus_ms(3 * HOUR_MS)),
         Err(FeedError::NoValue)
     );
     assert!(matches!(
-        read_forecast(&bytes, "FR".parse().unwrap(), now),
+        read_forecast(text.as_bytes(), "FR".parse().unwrap(), now),
         Err(FeedError::WrongZone { .. })
     ));
     assert!(matches!(
