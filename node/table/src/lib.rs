@@ -22,6 +22,7 @@
 //! assert_eq!((row.line, rate.with_point(mark).unwrap().as_str()), (4, "0.01"));
 //! # Ok::<(), mesh30k_table::TableError>(())
 //! ```
+#![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod header;
 mod number;
