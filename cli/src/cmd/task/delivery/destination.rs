@@ -314,9 +314,9 @@ impl Destination {
                     ""
                 };
                 let fetch = CommandLine::new("mesh30k task result")
-                    .arg(id.to_string())
+                    .arg(id)
                     .words("--out")
-                    .path(path);
+                    .path(&path);
                 bail!(
                     "did not write into the project {shown}, because hosts choose these names; to \
                      agree, run `{fetch}{keep_names} --overwrite`"

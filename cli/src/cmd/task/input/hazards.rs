@@ -63,9 +63,7 @@ pub(crate) fn check_injection(args: &[String], columns: &[String], parts: &[Draf
             }
         }
 
-        if role == Role::Code {
-            takes_options = false;
-        } else if arg == "--" {
+        if role == Role::Code || arg == "--" {
             takes_options = false;
         } else if takes_options
             && arg.starts_with(&Placeholder::Name.to_string())
