@@ -38,6 +38,31 @@ struct AutoApprove {
     budget: f64,
 }
 
+/// Why a policy's text is invalid.
+#[derive(Debug, thiserror::Error)]
+enum Invalid {
+    #[error("{}", with_nearest(&.0.to_string()))]
+    Syntax(toml::de::Error),
+    #[error("line {line}: {entry:?} in `deny` matches no action or capability; {advice}")]
+    Entry {
+        line: usize,
+        entry: String,
+        advice: Advice,
+    },
+}
+
+/// What to write instead of an entry of `deny` that matches nothing.
+#[derive(Debug, thiserror::Error)]
+enum Advice {
+    #[error("did you mean {0:?}?")]
+    Nearest(String),
+    #[error(
+        "use a name from `mesh30k plan actions`, or \"tool:NAME\" for an MCP server that is not \
+         attached"
+    )]
+    List,
+}
+
 impl Policy {
     /// Reads the policy. Blocks. It fails closed: an unreadable file is an error, because it may
     /// deny something.
@@ -46,7 +71,10 @@ impl Policy {
         let policy = match mesh30k_text::read(&path, POLICY_BYTES_MAX) {
             Ok(text) => mesh30k_agents::saved_agents(&services.data_dir)
                 .map_err(|error| format!("cannot list the saved agents: {error}"))
-                .and_then(|saved| Self::parse(&text, &actions(services), &saved)),
+                .and_then(|saved| {
+                    Self::parse(&text, &actions(services), &saved)
+                        .map_err(|error| error.to_string())
+                }),
             Err(error) if error.kind() == ErrorKind::NotFound && !path.is_symlink() => {
                 Ok(Self::default())
             }
@@ -62,16 +90,16 @@ impl Policy {
     }
 
     /// Fails for an entry of `deny` that matches none of `actions`, and no tool that may come back.
-    fn parse(text: &str, actions: &[Action], saved: &[AgentName]) -> Result<Self, String> {
-        let policy: Self =
-            toml::from_str(text).map_err(|error| with_nearest(&error.to_string()))?;
+    fn parse(text: &str, actions: &[Action], saved: &[AgentName]) -> Result<Self, Invalid> {
+        let policy: Self = toml::from_str(text).map_err(Invalid::Syntax)?;
         for entry in &policy.deny {
             if let Err(advice) = check_entry(entry.get_ref(), actions, saved) {
                 let line = text[..entry.span().start].matches('\n').count() + 1;
-                return Err(format!(
-                    "line {line}: {:?} in `deny` matches no action or capability; {advice}",
-                    entry.get_ref()
-                ));
+                return Err(Invalid::Entry {
+                    line,
+                    entry: entry.get_ref().clone(),
+                    advice,
+                });
             }
         }
         Ok(policy)
@@ -109,12 +137,12 @@ impl Policy {
     }
 }
 
-/// Checks an entry of `deny`. The error says what to write instead.
+/// Checks an entry of `deny`.
 ///
 /// An MCP server has actions only while it is attached. So that a policy stays valid meanwhile, an
 /// entry may name a tool of a saved server. It may also name any whole server, unless that looks
 /// like a misspelt name.
-fn check_entry(entry: &str, actions: &[Action], saved: &[AgentName]) -> Result<(), String> {
+fn check_entry(entry: &str, actions: &[Action], saved: &[AgentName]) -> Result<(), Advice> {
     if actions.iter().any(|action| denies(entry, action)) || entry == "tool:*" {
         return Ok(());
     }
@@ -151,13 +179,9 @@ fn check_entry(entry: &str, actions: &[Action], saved: &[AgentName]) -> Result<(
         None => tool == "*" && Action::group_of(group) == group,
     };
     match similar {
-        Some(name) => Err(format!("did you mean {name:?}?")),
+        Some(name) => Err(Advice::Nearest(name)),
         None if is_whole_server => Ok(()),
-        None => Err(
-            "use a name from `mesh30k plan actions`, or \"tool:NAME\" for an MCP server that is \
-             not attached"
-                .to_owned(),
-        ),
+        None => Err(Advice::List),
     }
 }
 
@@ -186,7 +210,7 @@ mod tests {
         let mut actions = Action::built_in().to_vec();
         actions.push(Action::of_tool("shop", &tool));
         let saved = ["shop", "web-mail"].map(|name| name.parse::<AgentName>().unwrap());
-        Policy::parse(text, &actions, &saved)
+        Policy::parse(text, &actions, &saved).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Result, bail};
+use mesh30k_ledger::types::is_unprintable;
 use mesh30k_text::CommandLine;
 
 use super::template::{Placeholder, Template, Values};
@@ -124,7 +125,7 @@ impl Role {
             Self::Data => true,
             Self::Unknown => !values
                 .get(used)
-                .contains(|c: char| c.is_control() || OPERATORS.contains(c)),
+                .contains(|c: char| is_unprintable(c) || c == '\n' || OPERATORS.contains(c)),
             Self::Code => is_plain(values, used),
         }
     }
