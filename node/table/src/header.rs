@@ -78,6 +78,10 @@ impl Sample {
 
     /// Returns the share of the rows that this separator divides alike, in thousandths.
     fn regularity(&self) -> usize {
+        if self.records.is_empty() && self.fault.is_none() {
+            // The text consists of this separator alone.
+            return 1000;
+        }
         let counts = self.rows().map(|row| row.cells.len());
         let (_, alike) = most_common(counts.filter(|count| *count > 1));
         alike * 1000 / self.rows().count().max(1)
@@ -118,7 +122,8 @@ impl Sample {
                 (last, _) => Ok(last),
             };
         };
-        let (full, below) = (&self.records[position], &self.records[position + 1..]);
+        let full = &self.records[position];
+        let below = &self.records[position + 1..];
         let Some(above) = self.records[..position].last() else {
             return Ok(Some(full));
         };

@@ -75,7 +75,10 @@ const MECHANISMS: &[Mechanism] = &[
             ("\"/choices/", r#"chunk.pointer("/choices/0/delta")"#),
             (r#"==…"[DONE]""#, r#"if last == b"[DONE]" {"#),
         ],
-        exemptions: &[],
+        exemptions: &[(
+            "cli/src/cmd/questions/file.rs",
+            "refuses the choices of a multiple-choice question",
+        )],
     },
     Mechanism {
         name: "mesh30k_runtime::budget::KeyedBudget",
@@ -365,6 +368,10 @@ const MECHANISMS: &[Mechanism] = &[
             (
                 "node/tasks/core/src/spec/options.rs",
                 "rejects an invalid name",
+            ),
+            (
+                "node/tasks/native/src/environment/manifest.rs",
+                "rejects an invalid package",
             ),
             ("node/types/src/output.rs", "rejects an invalid archive"),
         ],
