@@ -353,15 +353,7 @@ impl Input {
                     _ => return stdin::lend(kind, |reader| store_stream(client, reader)),
                 };
 
-                // An inherited stdin, as under ssh or a CI runner, may never end.
-                if rustix::io::ioctl_fionread(io::stdin())
-                    .is_ok_and(|waiting_bytes| waiting_bytes > 0)
-                {
-                    note(format_args!(
-                        "hint: {option} does not read stdin; add `--input -` to give it to every \
-                         part"
-                    ));
-                }
+                stdin::check_unused(option)?;
                 store_stream(client, io::empty())
             }
             _ => store_stream(client, self.open()?),

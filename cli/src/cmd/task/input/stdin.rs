@@ -4,7 +4,7 @@
 //! It cannot know whether the program reads stdin, so the job gets that rest, as a local program
 //! would. The command then puts it back.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 use super::source::Kind;
+use crate::exit::UsageError;
 use crate::output::note;
 
 /// Linux's default limit on the capacity of a pipe.
@@ -30,12 +31,7 @@ pub(super) fn lend<T>(
     kind: Kind,
     consume: impl FnOnce(&mut dyn io::Read) -> Result<T>,
 ) -> Result<T> {
-    let mut stdin = File::from(
-        io::stdin()
-            .as_fd()
-            .try_clone_to_owned()
-            .context("cannot read stdin")?,
-    );
+    let mut stdin = open()?;
     let own = stdin.metadata()?;
 
     if own.is_file() {
@@ -49,13 +45,9 @@ pub(super) fn lend<T>(
         return consumed;
     }
 
-    // Compare stdin with the parent's. In `producer | mesh30k run`, they differ. Without /proc,
-    // assume that it is shared only for a native job, where a needless hint is acceptable.
-    let is_shared = match fs::metadata(format!("/proc/{}/fd/0", parent_id())) {
-        Ok(parents) => (parents.dev(), parents.ino()) == (own.dev(), own.ino()),
-        Err(_) => kind == Kind::Native,
-    };
-    if !is_shared {
+    // Without /proc, assume that it is shared only for a native job, where a needless hint is
+    // acceptable.
+    if !is_shared(&own).unwrap_or(kind == Kind::Native) {
         return consume(&mut stdin);
     }
 
@@ -67,6 +59,34 @@ pub(super) fn lend<T>(
         ));
     }
     consumed
+}
+
+/// Fails if the user has sent input to this command, although `option` gives the parts none. It
+/// does not wait for input, because an inherited stdin may never end, as under ssh or a CI runner.
+pub(super) fn check_unused(option: &str) -> Result<()> {
+    let stdin = open()?;
+    if rustix::io::ioctl_fionread(&stdin).unwrap_or(0) == 0 {
+        return Ok(());
+    }
+
+    let advice = format!("{option} does not read stdin; add `--input -` to give it to every part");
+    if is_shared(&stdin.metadata()?).unwrap_or(true) {
+        // The input may be the list of a shell loop.
+        note(format_args!("hint: {advice}"));
+        return Ok(());
+    }
+    Err(UsageError(format!("{advice}, or `</dev/null` to ignore it")).into())
+}
+
+fn open() -> Result<File> {
+    let stdin = io::stdin().as_fd().try_clone_to_owned();
+    Ok(stdin.context("cannot read stdin")?.into())
+}
+
+/// Returns whether the parent process has the same stdin. In `producer | mesh30k run`, it has not.
+fn is_shared(own: &Metadata) -> io::Result<bool> {
+    let parents = fs::metadata(format!("/proc/{}/fd/0", parent_id()))?;
+    Ok((parents.dev(), parents.ino()) == (own.dev(), own.ino()))
 }
 
 /// Reads one byte more than a pipe can hold, or until the end.
@@ -85,11 +105,11 @@ fn read_head(stdin: &File) -> io::Result<Vec<u8>> {
 /// Writes `bytes` back into the pipe on stdin, which is empty and has no writer.
 #[cfg(target_os = "linux")]
 fn refill(bytes: &[u8]) -> io::Result<()> {
-    use rustix::fs::{Mode, OFlags, open};
+    use rustix::fs::{Mode, OFlags};
 
     // This fails for anything but a pipe.
     rustix::pipe::fcntl_setpipe_size(io::stdin(), bytes.len())?;
-    let pipe = open(
+    let pipe = rustix::fs::open(
         "/proc/self/fd/0",
         OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC,
         Mode::empty(),
