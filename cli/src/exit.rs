@@ -4,6 +4,7 @@ use mesh30k_api::problem::Problem;
 use mesh30k_chain::database::DatabaseError;
 use mesh30k_client::ClientError;
 use mesh30k_client::events::EventsError;
+use mesh30k_client::journal::JournalError;
 use mesh30k_client::transaction_file::FileError;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_node::NodeError;
@@ -27,6 +28,8 @@ pub(crate) enum ExitCode {
     Refused = 4,
     /// A plan's run is paused.
     Paused = 6,
+    /// A transaction was sent, and may still take effect.
+    Pending = 7,
     /// A command that exits with a program's code failed itself. `docker run` and `timeout` use the
     /// same code.
     MeshFailed = 125,
@@ -37,7 +40,7 @@ pub(crate) enum ExitCode {
 }
 
 /// Every exit code with its meaning, for the generated reference.
-pub(crate) const EXIT_CODES: [(i32, &str); 10] = [
+pub(crate) const EXIT_CODES: [(i32, &str); 11] = [
     (ExitCode::Done as i32, "success"),
     (ExitCode::Failed as i32, "the command failed"),
     (ExitCode::Usage as i32, "the arguments are invalid"),
@@ -53,6 +56,10 @@ pub(crate) const EXIT_CODES: [(i32, &str); 10] = [
     (
         ExitCode::Paused as i32,
         "`plan run` or `plan wait` ended because the run is paused",
+    ),
+    (
+        ExitCode::Pending as i32,
+        "a transaction is pending, and may still take effect",
     ),
     (
         ExitCode::MeshFailed as i32,
@@ -82,7 +89,9 @@ pub(crate) struct RefusedError(pub(crate) String);
 
 /// An error indicating that the default node (the most recently joined one) is not running.
 #[derive(Debug, thiserror::Error)]
-#[error("the node in {0} is not running; start it with `{1}`, or select another with --api")]
+#[error(
+    "the node in {0} is not running; start it with `{1}`, or select another with --network or --api"
+)]
 pub(crate) struct StoppedError(pub(crate) std::path::PathBuf, pub(crate) String);
 
 impl ExitCode {
@@ -92,6 +101,22 @@ impl ExitCode {
             .chain()
             .find_map(Self::of_cause)
             .unwrap_or(Self::Failed)
+    }
+
+    /// Returns the code in the JSON form of an error that has no more specific one.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Usage => "usage",
+            Self::Unreachable => "unreachable",
+            Self::Refused => "refused",
+            Self::Pending => "pending",
+            Self::Done
+            | Self::Failed
+            | Self::Paused
+            | Self::MeshFailed
+            | Self::Interrupted
+            | Self::ClosedStdout => "failed",
+        }
     }
 
     /// Returns the exit code for work that has no result: a task, a model call, a turn of a chat or
@@ -153,6 +178,9 @@ impl ExitCode {
         if let Some(error) = cause.downcast_ref::<WalletError>() {
             return Self::of_wallet(error);
         }
+        if let Some(error) = cause.downcast_ref::<JournalError>() {
+            return Self::of_journal(error);
+        }
         if let Some(error) = cause.downcast_ref::<EventsError>() {
             return Self::of_event(error);
         }
@@ -190,14 +218,25 @@ impl ExitCode {
         }
     }
 
+    const fn of_journal(error: &JournalError) -> Option<Self> {
+        match error {
+            JournalError::Wallet(error) => Self::of_wallet(error),
+            JournalError::EqualIsPending { .. } => Some(Self::Pending),
+            JournalError::EqualWasExecuted { .. } => Some(Self::Refused),
+            JournalError::KeyReused => Some(Self::Usage),
+            JournalError::File { .. } => None,
+        }
+    }
+
     const fn of_wallet(error: &WalletError) -> Option<Self> {
         match error {
             WalletError::Client(error) => Self::of_client(error),
             WalletError::Rejected { .. } => Some(Self::Refused),
+            WalletError::NotFinal { .. } | WalletError::Unconfirmed { .. } => Some(Self::Pending),
             WalletError::Chain(_)
             | WalletError::Randomness(_)
             | WalletError::SshAgent(_)
-            | WalletError::NotFinal { .. } => None,
+            | WalletError::Unrecorded(_) => None,
         }
     }
 }

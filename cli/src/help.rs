@@ -17,7 +17,7 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 
-use crate::Cli;
+use crate::{Cli, networks};
 
 const GROUPS: [(&str, &[&str]); 3] = [
     (
@@ -50,8 +50,13 @@ const GROUPS: [(&str, &[&str]); 3] = [
 /// Parses the program's arguments, including its name. As in clap, a request for help is returned
 /// as an error.
 pub(crate) fn parse(arguments: &[OsString], version: &'static str) -> Result<Cli, clap::Error> {
-    let error = match grouped(Cli::command().version(version)).try_get_matches_from(arguments) {
-        Ok(matches) => return Cli::from_arg_matches(&matches),
+    let root = networks::accept_option_below(Cli::command().version(version));
+    let error = match grouped(root).try_get_matches_from(arguments) {
+        Ok(matches) => {
+            let mut cli = Cli::from_arg_matches(&matches)?;
+            cli.session.network = networks::option_in(&matches);
+            return Ok(cli);
+        }
         Err(error) => error,
     };
 
@@ -74,7 +79,7 @@ pub(crate) fn parse(arguments: &[OsString], version: &'static str) -> Result<Cli
     if is_short {
         root = short::shortened(root);
     }
-    let reduced = grouped(root).try_get_matches_from(arguments);
+    let reduced = grouped(networks::accept_option_below(root)).try_get_matches_from(arguments);
     Err(reduced.err().unwrap_or(error))
 }
 

@@ -1,6 +1,6 @@
 //! Records the nodes that this user has started, so that other commands can find them.
 //!
-//! The most recently started node is the default, and `--api` selects an earlier one. Each record
+//! The most recently started node is the default, and `--network` or `--api` selects another. Each record
 //! is a small file in the user's data directory, and names its machine. It remains after the node
 //! stops, unless the node was temporary.
 
@@ -9,7 +9,7 @@ use std::fs::{self, DirEntry};
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::sync::{Once, OnceLock};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
@@ -23,6 +23,7 @@ use crate::claim::Claim;
 use crate::exit::{StoppedError, UsageError};
 use crate::files::{read_if_present, replace};
 use crate::machine::Machine;
+use crate::networks::KnownNode;
 use crate::node_dir::NodeDir;
 use crate::output::note;
 
@@ -34,6 +35,9 @@ const EARLIER_MAX: usize = 96;
 /// Maximum number of recorded temporary nodes, over all machines. The machine of a killed node may
 /// never return to delete its record.
 const TEMPORARY_MAX: usize = 256;
+
+/// The value of `--network`.
+static SELECTED_NETWORK: OnceLock<String> = OnceLock::new();
 
 /// The record of one node. Each has its own file, so that machines that share a home directory need
 /// no lock.
@@ -161,9 +165,23 @@ pub(crate) struct JoinedNode {
 }
 
 impl JoinedNode {
+    /// Makes a node of this network the default for the rest of the process.
+    pub(crate) fn select_network(name: &str) {
+        SELECTED_NETWORK.get_or_init(|| name.to_owned());
+    }
+
+    fn default_among(mut nodes: impl Iterator<Item = Self>) -> Option<Self> {
+        let Some(name) = SELECTED_NETWORK.get() else {
+            return nodes.next();
+        };
+        nodes
+            .filter(|node| KnownNode::of_joined(node).is_some_and(|known| known.has_name(name)))
+            .min_by_key(|node| node.folder.holder().is_none())
+    }
+
     /// Returns the default node, or `None` if no node has joined or its data directory was removed.
     pub(crate) fn try_find() -> Result<Option<Self>> {
-        Ok(Self::load()?.into_iter().next().filter(Self::exists))
+        Ok(Self::default_among(Self::load()?.into_iter()).filter(Self::exists))
     }
 
     /// Like [`Self::try_find`], but only warns if the record cannot be read.
@@ -193,7 +211,7 @@ impl JoinedNode {
     }
 
     fn read() -> Option<Self> {
-        Self::all().next()
+        Self::default_among(Self::all())
     }
 
     /// Like [`Self::load`], but only warns of an error, for commands that also work without a

@@ -19,6 +19,7 @@ mod confirm;
 mod content;
 mod damage;
 mod diagnosis;
+mod error_json;
 mod exit;
 mod failover;
 mod files;
@@ -27,6 +28,7 @@ mod joined;
 mod machine;
 mod member_names;
 mod money_columns;
+mod networks;
 mod node_dir;
 mod output;
 mod parameter_values;
@@ -53,8 +55,9 @@ use clap::{Parser, Subcommand};
 use mesh30k_home::config::{ownership, running};
 use mesh30k_membership::private::InvitationToken;
 
+use error_json::ErrorJson;
 use exit::ExitCode;
-use render::Output;
+use render::{FormatArgs, Output};
 use session::{Session, SessionArgs, WithMode};
 
 /// Run a mesh30k node, attach agents, and use the mesh.
@@ -63,7 +66,8 @@ use session::{Session, SessionArgs, WithMode};
     name = "mesh30k",
     version,
     after_help = "Exit codes: 0 success, 1 failure, 2 usage error, 3 no node reachable,\n\
-        4 refused by the node or the ledger, 5 the node crashed and can be restarted.\n\
+        4 refused by the node or the ledger, 5 the node crashed and can be restarted,\n\
+        7 a transaction is pending.\n\
         `mesh30k run` exits with the program's code, or 125 if the mesh failed.\n\
         To get started, run `mesh30k init NAME` for your own mesh, or `mesh30k testnet up` for a \
         demo."
@@ -149,7 +153,7 @@ enum Command {
     Freeze(cmd::freeze::Freeze),
     /// End a freeze early.
     Thaw(cmd::freeze::Thaw),
-    /// Create a public network and renew its network file.
+    /// List your networks; create a public one, and renew its file.
     #[command(subcommand)]
     Network(cmd::network::Network),
     /// Run a local test network with a demo.
@@ -197,7 +201,11 @@ pub fn main(version: &'static str) -> std::process::ExitCode {
         Ok(cli) => cli,
         Err(error) => {
             return match error.print() {
-                _ if error.use_stderr() => ExitCode::Usage,
+                _ if error.use_stderr() => {
+                    FormatArgs::among(&ARGUMENTS).select();
+                    render::emit_error(&ErrorJson::new(ExitCode::Usage, error.to_string()));
+                    ExitCode::Usage
+                }
                 Err(failure) if failure.kind() != ErrorKind::BrokenPipe => {
                     output::note(format_args!(
                         "mesh30k: the help could not be written: {failure}"
@@ -217,15 +225,13 @@ pub fn main(version: &'static str) -> std::process::ExitCode {
         ));
     }
 
-    match run(cli.command, cli.session.open())
-        .and_then(render::emit)
-        .and_then(|()| output::complete())
-    {
+    match run_and_report(cli.command, &cli.session.open()) {
         Ok(()) => ExitCode::Done.into(),
         Err(error) => match error.downcast_ref::<exit::ProgramExit>() {
             Some(exit::ProgramExit(code)) => std::process::ExitCode::from(*code),
             None => {
                 output::error(&error);
+                render::emit_error(&ErrorJson::of(&error));
                 ExitCode::of(&error).into()
             }
         },
@@ -249,7 +255,20 @@ fn secret_filter() -> impl FnMut(&OsStr) -> bool {
     }
 }
 
-fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyhow::Result<Output> {
+fn run_and_report(parsed: WithMode<Command>, session: &Session) -> anyhow::Result<()> {
+    render::emit(run(parsed, session.clone())?)?;
+    output::complete()?;
+    session.acknowledge();
+    Ok(())
+}
+
+fn run(parsed: WithMode<Command>, session: Session) -> anyhow::Result<Output> {
+    let WithMode {
+        command,
+        mode,
+        repeat,
+    } = parsed;
+
     // `sudo` may keep HOME. Only an update needs root, and it writes nothing there.
     if !matches!(command, Command::Node(cmd::node::Node::Update(_)))
         && let Ok(home) = running::data_home()
@@ -257,7 +276,8 @@ fn run(WithMode { command, mode }: WithMode<Command>, session: Session) -> anyho
         ownership::refuse_root(&home, &home)?;
     }
 
-    let mut session = session.with_mode(mode);
+    session.check_network_exists()?;
+    let mut session = session.with_mode(mode, repeat);
     // Commands that submit work wait for a starting node. Others, such as `doctor` and `freeze`,
     // must not be delayed.
     session.waits_for_start = matches!(

@@ -10,6 +10,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::File;
 use std::io;
@@ -23,6 +24,7 @@ use mesh30k_runtime::output::Lines;
 use mesh30k_terminal::{ByteStream, Console, Escapes, Line};
 use serde::Serialize;
 
+use crate::error_json::ErrorJson;
 use crate::exit::UsageError;
 use crate::session::GLOBAL_OPTIONS;
 
@@ -30,6 +32,8 @@ use crate::session::GLOBAL_OPTIONS;
 static FORMAT: OnceLock<Format> = OnceLock::new();
 /// Whether stdout carries the content of an output file.
 static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+/// Whether a JSON result has been printed.
+static HAS_JSON_RESULT: AtomicBool = AtomicBool::new(false);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Format {
@@ -52,6 +56,14 @@ pub(crate) struct FormatArgs {
 }
 
 impl FormatArgs {
+    /// Finds the flag in a command line that does not parse.
+    pub(crate) fn among(arguments: &[OsString]) -> Self {
+        let mut options = arguments.iter().take_while(|word| *word != "--");
+        Self {
+            json: options.any(|word| word == "--json"),
+        }
+    }
+
     /// Selects the format of all later output. Only the first call has an effect.
     pub(crate) fn select(&self) {
         FORMAT.get_or_init(|| {
@@ -236,6 +248,7 @@ impl Json {
             Self::Ready(json) => json?,
             Self::Lazy(fetch) => fetch()?,
         };
+        HAS_JSON_RESULT.store(true, Ordering::Relaxed);
         for line in json.lines() {
             write(Piece::Line(line.to_owned()));
         }
@@ -274,6 +287,14 @@ impl Piece {
 /// [`Output::fail`].
 pub(crate) fn emit(out: Output) -> Result<()> {
     out.render(Format::selected(), &mut Piece::print)
+}
+
+/// Prints the error that ends a command as JSON, if that format is selected. A command that has
+/// printed a result gets no second document, which would break the parser of the first.
+pub(crate) fn emit_error(error: &ErrorJson) {
+    if Format::selected() == Format::Json && !HAS_JSON_RESULT.load(Ordering::Relaxed) {
+        Piece::Line(serde_json::json!({ "error": error }).to_string()).print();
+    }
 }
 
 /// Prints a line of text at once, ahead of a result that takes time. The JSON format omits it.

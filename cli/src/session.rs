@@ -1,19 +1,22 @@
 //! Context shared by all commands: the node to query, the write mode and the keystore.
 
 mod backup_passphrase;
+mod journal;
+mod network;
 mod saved_token;
 mod submit;
 mod write_mode;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::members::MemberRow;
 use mesh30k_api::routes;
+use mesh30k_client::journal::{Claim, Repeat};
 use mesh30k_client::signing_key::SigningKey;
 use mesh30k_client::ssh_agent::SshAgentKey;
 use mesh30k_client::urls::{node_host_and_port, with_scheme};
@@ -28,12 +31,14 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::types::{AccountId, NodeId, SpanMs, TimeMs};
 use mesh30k_types::agent_name::AgentName;
+use parking_lot::Mutex;
 
 pub(crate) use self::saved_token::SavedToken;
 pub(crate) use self::write_mode::{WithMode, WriteMode};
 use crate::exit::{RefusedError, UsageError};
 use crate::failover;
 use crate::joined::JoinedNode;
+use crate::networks::{self, KnownNode};
 use crate::node_dir::NodeDir;
 use crate::output::note;
 use crate::render::FormatArgs;
@@ -41,6 +46,9 @@ use crate::render::FormatArgs;
 /// Global flags.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SessionArgs {
+    /// Use your node in this network; see `mesh30k network list`.
+    #[arg(id = networks::OPTION_ID, long = "network", value_name = "NAME")]
+    pub(crate) network: Option<String>,
     /// API address of the node [default: the running local testnet, or else the joined node]
     #[arg(long, global = true, help_heading = GLOBAL_OPTIONS, env = "MESH30K_API", value_name = "URL")]
     api: Option<String>,
@@ -66,6 +74,10 @@ pub(crate) struct Session {
     /// The members of a private mesh, fetched on first use.
     members: OnceLock<Result<Vec<MemberRow>, ClientError>>,
     mode: WriteMode,
+    /// `None` if the command is safe to repeat without the journal.
+    repeat: Option<Repeat>,
+    /// Held from the command's first final transaction until its result is printed.
+    claim: Arc<Mutex<Option<Claim>>>,
     /// Whether [`Self::client`] waits for a node that is starting.
     pub(crate) waits_for_start: bool,
     /// Set once the file of `--offline` is written.
@@ -76,17 +88,24 @@ impl SessionArgs {
     /// Looks up the running local testnet, if there is one.
     pub(crate) fn open(self) -> Session {
         // Most commands need no testnet, so they go on after a warning.
-        let testnet = running::find().unwrap_or_else(|error| {
+        let mut testnet = running::find().unwrap_or_else(|error| {
             note(format_args!("Warning: {error}"));
             None
         });
-        let (client, members, written) = Default::default();
+        if let Some(name) = &self.network {
+            JoinedNode::select_network(name);
+            testnet.take_if(|it| !KnownNode::of_testnet(it).is_some_and(|it| it.has_name(name)));
+        }
+
+        let (client, members, claim, written) = Default::default();
         Session {
             args: self,
             testnet,
             client,
             members,
             mode: WriteMode::Send,
+            repeat: None,
+            claim,
             waits_for_start: false,
             written,
         }
@@ -492,6 +511,7 @@ impl Session {
             return Ok(name);
         }
 
+        self.check_network_is_unambiguous()?;
         self.client()?;
 
         // On a public network, the operator key is a stored key or else the node's own.
@@ -553,6 +573,7 @@ impl Session {
 
     /// Opens a wallet with the key called `name`.
     pub(crate) fn wallet(&self, name: &str) -> Result<Wallet> {
+        self.check_network_is_unambiguous()?;
         let client = self.client()?;
         let (key, account) = self.unlock_with_account(name).map_err(|error| {
             let is_missing = matches!(

@@ -95,6 +95,7 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
     }
 
     let wallet = session.wallet(key)?;
+    Session::announce_signer(&wallet, key)?;
     session.warn_of_superseded(op.sender(wallet.account()))?;
 
     let status = wallet.client().status()?;

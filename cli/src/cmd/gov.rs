@@ -60,8 +60,9 @@ pub(crate) enum Gov {
         /// Reason, recorded permanently on the ledger.
         #[arg(long)]
         reason: Option<String>,
-        #[command(flatten)]
-        by: Signer,
+        /// Key to vote with [default: node, unless your key `operator` also has voting power]
+        #[arg(long)]
+        key: Option<String>,
     },
     /// Propose a change: parameters, a payment, a role, a validator, a freeze and more.
     #[command(
@@ -152,15 +153,19 @@ impl Gov {
                 proposal,
                 choice,
                 reason,
-                by,
+                key,
             } => {
+                let key = match &key {
+                    Some(key) => key,
+                    None => voting::default_key(session, proposal)?,
+                };
                 let vote = Vote {
                     proposal,
                     choice,
                     reason: reason.unwrap_or_default(),
                 };
                 session.done(
-                    &by.key,
+                    key,
                     Operation::Vote(vote),
                     &format!("voted {choice} on proposal {proposal}"),
                 )

@@ -7,6 +7,7 @@
 pub(crate) mod checkpoint;
 mod founding;
 mod introduction;
+mod list;
 mod page_command;
 mod power;
 mod show;
@@ -37,9 +38,12 @@ use crate::when::{DAY_MS, When};
 /// Default time for which an edition of the network file is valid.
 const EDITION_MS: u64 = 30 * DAY_MS;
 
-/// Create a public network and renew its network file.
+/// List your networks; create a public one, and renew its file.
 #[derive(Subcommand)]
 pub(crate) enum Network {
+    /// List the networks in which you have a node on this machine.
+    #[command(after_help = "Example: mesh30k network list")]
+    List,
     /// Create a public test network that you run alone, and run its first node.
     Launch(Box<LaunchTestNetwork>),
     /// Create an introduction file with your public keys, to send to the other founders.
@@ -161,6 +165,7 @@ impl Network {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let now = TimeMs(wall_ms());
         match self {
+            Self::List => Ok(list::list(session)),
             Self::Launch(launch) => launch.run(session),
             Self::Introduce(introduce) => introduce.run(session),
             Self::Page(page) => page.run(session),

@@ -9,6 +9,7 @@ pub(crate) mod disk_space;
 mod export;
 mod jobs;
 mod leave;
+mod leave_risk;
 mod logs;
 pub(crate) mod mcp;
 mod recover;
@@ -90,7 +91,7 @@ pub(crate) enum Node {
     Resume,
     /// Leave the validator set of a public network, and wait until it is safe to stop the node.
     #[command(after_help = leave::HELP)]
-    Leave,
+    Leave(leave::Leave),
     /// Update this program to the latest signed release.
     Update(update::Update),
     /// Offer directories of this machine to native jobs as data sets.
@@ -243,7 +244,7 @@ impl Node {
             Self::Jobs(command) => command.run(session),
             Self::Drain(command) => command.run(session),
             Self::Resume => jobs::resume(session),
-            Self::Leave => leave::leave(session),
+            Self::Leave(command) => command.run(session),
             Self::Update(command) => command.run(),
             Self::Data(command) => command.run(session),
             Self::Blob(command) => command.run(session),

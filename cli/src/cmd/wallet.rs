@@ -6,6 +6,7 @@ mod history;
 mod key;
 mod proof;
 mod rewards;
+mod show;
 mod stake;
 mod tx;
 
@@ -16,9 +17,11 @@ use clap::{Args, Subcommand};
 use mesh30k_api::accounts::{AccountFunds, AccountRow};
 use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
+use mesh30k_client::transaction_file::describe;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::state_fee::ACCOUNT_BYTES;
+use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{TxId, Uftns};
 use mesh30k_terminal::or_dash;
 use serde::Serialize;
@@ -30,7 +33,7 @@ use crate::session::{NODE_KEY, Session};
 /// Check your balance, pay, get free FTNS, and manage keys and stake.
 #[derive(Subcommand)]
 pub(crate) enum Wallet {
-    /// Show an account's balance, and what is locked or owed.
+    /// Show an account's balance, and what is locked, owed or pending.
     #[command(after_help = "Examples:\n  mesh30k wallet balance\n  mesh30k wallet balance alice")]
     Balance {
         /// An address (ftns1...), node:N, a key name or a member name.
@@ -47,7 +50,8 @@ pub(crate) enum Wallet {
     /// Pay one account or a batch of accounts, and wait until the transaction is final.
     #[command(after_help = "Examples:\n  \
         mesh30k wallet send 12.5 bob --memo lunch\n  \
-        mesh30k wallet send --batch wages.csv --key alice --dry-run")]
+        mesh30k wallet send --batch wages.csv --key alice --dry-run\n  \
+        mesh30k wallet send 12.5 bob --idempotency-key invoice-17")]
     Send(SendArgs),
     /// List an account's transactions and every movement of its money, newest first.
     #[command(after_help = "Example: mesh30k wallet history alice --limit 5")]
@@ -59,7 +63,7 @@ pub(crate) enum Wallet {
         #[arg(long, short = 'n', value_name = "N", default_value_t = 20)]
         limit: usize,
     },
-    /// Show a transaction's status.
+    /// Show a transaction's status, and who paid whom.
     #[command(after_help = "Example: mesh30k wallet show \
                             5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
@@ -125,7 +129,7 @@ impl Wallet {
             Self::Rewards { account } => rewards::show(session, &account),
             Self::Send(args) => args.run(session),
             Self::History { account, limit } => history::show(session, &account, limit),
-            Self::Show { id } => show(session, id),
+            Self::Show { id } => show::show(session, id),
             Self::Receipt { id } => {
                 let receipt = session.client()?.receipt(&id)?;
                 Ok(Output::json_document(&serde_json::to_string(&receipt)?))
@@ -176,6 +180,8 @@ struct Balance<'a> {
     row: &'a AccountRow,
     #[serde(flatten)]
     funds: AccountFunds,
+    /// The transactions that this user has sent, and that may still take effect.
+    pending: Vec<TxId>,
 }
 
 fn balance(session: &Session, account: &str) -> Result<Output> {
@@ -183,8 +189,13 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
     let client = session.client()?;
     let row = client.account(&account)?;
     let funds = client.call(routes::ACCOUNT_FUNDS.at(&account))?;
+    let pending = session.pending(account)?;
 
-    let mut out = Output::new(&Balance { row: &row, funds });
+    let mut out = Output::new(&Balance {
+        row: &row,
+        funds,
+        pending: pending.iter().map(Transaction::id).collect(),
+    });
     out.line(format!(
         "{}  {}  (final, block {})",
         row.account, row.balance_uftns, row.height
@@ -222,6 +233,10 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
         if !amount.is_zero() {
             out.line(format!("owes hosts {amount} for {what}"));
         }
+    }
+    for tx in &pending {
+        let summary = describe(&tx.op).into_iter().next().unwrap_or_default();
+        out.line(format!("pending as {}: {summary}", tx.id()));
     }
 
     if funds.is_partial {
@@ -265,17 +280,4 @@ fn explain_fee(session: &Session, row: &TransactionRow, out: &mut Output) {
              {price}."
         ));
     }
-}
-
-fn show(session: &Session, id: TxId) -> Result<Output> {
-    let row = session.client()?.transaction(&id)?;
-    let mut out = Output::new(&row);
-    out.line(format!(
-        "{}: {} in block {}, {}",
-        row.id,
-        row.status,
-        or_dash(row.height),
-        row.outcome.unwrap_or_default()
-    ));
-    Ok(out)
 }

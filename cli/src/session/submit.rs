@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 use mesh30k_api::transactions::{DryRunRow, TransactionRow};
+use mesh30k_client::journal::Repeat;
 use mesh30k_client::transaction_file::{DraftOptions, OpenFiles, TransactionFile};
-use mesh30k_client::wallet::FINAL_TIMEOUT;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_terminal::or_dash;
@@ -25,8 +25,12 @@ const MAX_SIMULATIONS: u32 = 10;
 
 impl Session {
     /// Returns this session with the write mode of the command that is about to run.
-    pub(crate) fn with_mode(self, mode: WriteMode) -> Self {
-        Self { mode, ..self }
+    pub(crate) fn with_mode(self, mode: WriteMode, repeat: Option<Repeat>) -> Self {
+        Self {
+            mode,
+            repeat,
+            ..self
+        }
     }
 
     /// Returns whether `--dry-run` was given. The command must then change nothing, not even local
@@ -57,10 +61,13 @@ impl Session {
     /// Returns `None` after a dry run or after writing the file of `--offline`. The result is then
     /// already emitted.
     pub(crate) fn submit(&self, key: &str, op: Operation) -> Result<Option<TransactionRow>> {
+        self.check_network_is_unambiguous()?;
         match &self.mode {
             WriteMode::Send => {
                 self.warn_of_open_files(key)?;
-                return Ok(Some(self.wallet(key)?.execute(op, FINAL_TIMEOUT)?));
+                let wallet = self.wallet(key)?;
+                Self::announce_signer(&wallet, key)?;
+                return self.send(&wallet, op).map(Some);
             }
             WriteMode::DryRun => {
                 let (file, row) = self.simulate(key, &op)?;
@@ -109,7 +116,8 @@ impl Session {
 
     /// Fails if `op` is about to be sent and the ledger would reject it, so that it costs no fee.
     pub(crate) fn refuse_if_rejected(&self, key: &str, op: &Operation) -> Result<()> {
-        if self.mode == WriteMode::Send {
+        self.check_network_is_unambiguous()?;
+        if self.mode == WriteMode::Send && !self.is_repetition(key, op)? {
             let (_, row) = self.simulate(key, op)?;
             ensure!(
                 row.succeeded,

@@ -1,18 +1,20 @@
-//! The `--dry-run` and `--offline` options of commands that write to the ledger.
+//! The options of commands that write to the ledger: `--dry-run` and `--offline`, and `--again` and
+//! `--idempotency-key` for repeating them.
 //!
-//! Two rules ensure that neither option is ever ignored. Only the commands in the tables below have
+//! Two rules ensure that neither of the first two is ever ignored. Only the commands in the tables below have
 //! the options, so the parser refuses them elsewhere. And while one is given, `Session` unlocks no
 //! key, so nothing can be signed.
 
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, Subcommand, value_parser};
+use mesh30k_client::journal::Repeat;
 use mesh30k_client::transaction_file::{DraftOptions, VALIDITY_MAX_MS};
 
 use crate::when::{MINUTE_MS, Span};
 
-/// The commands without `--valid-for`. A freeze or thaw that expired while pending would block
-/// later ones.
+/// The commands with only `--dry-run` and `--offline`. They are safe to repeat, and one that expired
+/// while pending would block later ones.
 const FREEZES: (&str, &str) = ("", "freeze thaw");
 /// The commands that have both options, as subcommand names under a common parent.
 const WRITES: [(&str, &str); 11] = [
@@ -35,14 +37,16 @@ const WRITES: [(&str, &str); 11] = [
     ("gov award", "propose endorse cancel"),
     ("gov carbon", "attest signal report-intensity"),
 ];
-/// The commands that have only `--dry-run`. They create a secret, or their transaction is already
-/// in a file.
-const DRY_RUN_ONLY: [(&str, &str); 3] = [
+/// The commands that have only `--dry-run`. They create a secret or wait for the effect, or their
+/// transaction is already in a file.
+const DRY_RUN_ONLY: [(&str, &str); 4] = [
     ("", "invite"),
+    ("node", "leave"),
     ("wallet key", "rotate"),
     ("wallet tx", "submit"),
 ];
 const HEADING: &str = "Transaction options";
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 
 /// What a command does with its transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,6 +68,8 @@ pub(crate) enum WriteMode {
 pub(crate) struct WithMode<C> {
     pub(crate) command: C,
     pub(crate) mode: WriteMode,
+    /// `None` if the command lacks the options for it.
+    pub(crate) repeat: Option<Repeat>,
 }
 
 impl<C: Subcommand> Subcommand for WithMode<C> {
@@ -85,6 +91,7 @@ impl<C: FromArgMatches> FromArgMatches for WithMode<C> {
         Ok(Self {
             command: C::from_arg_matches(matches)?,
             mode: mode_of(matches, ""),
+            repeat: repeat_of(matches),
         })
     }
 
@@ -152,9 +159,48 @@ fn add_options(parent: Command, path: &str) -> Command {
         if is_listed(&[FREEZES], path, &name) {
             command
         } else {
-            command.arg(valid_for)
+            command.args([
+                valid_for,
+                option(
+                    "sign_again",
+                    "again",
+                    "Sign even if an equal command is pending or was interrupted",
+                )
+                .action(ArgAction::SetTrue)
+                .conflicts_with("offline"),
+                option(
+                    "idempotency_key",
+                    "idempotency-key",
+                    "Take effect only once for this text, however often it is repeated",
+                )
+                .value_name("TEXT")
+                .value_parser(idempotency_key)
+                .conflicts_with_all(["offline", "sign_again"]),
+            ])
         }
     })
+}
+
+/// Refuses an empty key, which an unset variable would give to every command of a script.
+fn idempotency_key(text: &str) -> Result<String, String> {
+    if (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&text.len()) {
+        return Ok(text.to_owned());
+    }
+    Err(format!(
+        "it must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
+    ))
+}
+
+/// Reads `--again` and `--idempotency-key`.
+fn repeat_of(matches: &ArgMatches) -> Option<Repeat> {
+    if let Some((_, below)) = matches.subcommand() {
+        return repeat_of(below);
+    }
+    if *matches.try_get_one::<bool>("sign_again").ok()?? {
+        return Some(Repeat::Again);
+    }
+    let key = matches.get_one::<String>("idempotency_key");
+    Some(key.cloned().map_or(Repeat::Refuse, Repeat::Key))
 }
 
 /// Reads the options that [`add_options`] added.

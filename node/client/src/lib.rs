@@ -4,6 +4,7 @@
 //!   [`mesh30k_api::routes`], and returns that row's answer.
 //! - [`wallet`] and [`events`] implement workflows that take several requests. They sign locally,
 //!   so secret keys never reach the node.
+//! - [`journal`] records transactions before they are sent, so that a command is safe to repeat.
 //! - [`signer`] carries out the dashboard's commands.
 //! - [`transaction_file`] implements dry runs, offline signing and the collection of several
 //!   signatures.
@@ -27,6 +28,7 @@
 //! ```
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod attempt;
 pub mod blobs;
 pub mod carbon_totals;
 mod clock;
@@ -36,6 +38,7 @@ mod event_stream;
 pub mod events;
 #[cfg(feature = "fetch")]
 pub mod fetch;
+pub mod journal;
 mod live;
 pub mod manifest;
 pub mod models;

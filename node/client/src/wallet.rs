@@ -1,6 +1,7 @@
 //! Wallet: signs transactions locally, submits them and waits for finality. Shared by the CLI and
 //! the testnet driver.
 
+use std::io;
 use std::time::Duration;
 
 use mesh30k_api::accounts::AccountRow;
@@ -16,9 +17,10 @@ use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::{AccountId, ChainId, Hash, Height, SpanMs, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, ChainId, Hash, SpanMs, TimeMs, TxId, Uftns};
 use mesh30k_types::command::{OperatorCommand, SignedCommand};
 
+use crate::attempt::{Attempt, Standing};
 use crate::clock::wall_ms;
 use crate::signing_key::SigningKey;
 use crate::ssh_agent::SshAgentError;
@@ -78,14 +80,43 @@ pub enum WalletError {
     Randomness(String),
     /// The ledger rejected the transaction. The fee was charged.
     #[error("{reason} (transaction {} was rejected)", .id.to_string().chars().take(8).collect::<String>())]
-    Rejected { id: TxId, reason: String },
+    Rejected {
+        id: TxId,
+        reason: String,
+        /// The stable error code, such as `overdrawn`.
+        code: Option<String>,
+    },
+    /// The transaction was not sent, because it could not be recorded first.
+    #[error("cannot record the transaction, so it was not sent")]
+    Unrecorded(#[source] io::Error),
+    /// The node stopped answering after the transaction was sent. It may still become final.
+    #[error(
+        "transaction {id} is pending, and may still take effect; check it with `mesh30k wallet show {id}`"
+    )]
+    Unconfirmed { id: TxId, source: ClientError },
     /// The transaction was not final before the timeout. It may still become final.
-    #[error("transaction {id} is {status}, not final, after {}; check again with `mesh30k wallet show {id}`", SpanMs(*.waited_ms))]
+    #[error("transaction {id} is {status}, not final, after {}, and may still take effect; check it with `mesh30k wallet show {id}`", SpanMs(*.waited_ms))]
     NotFinal {
         id: TxId,
         status: String,
         waited_ms: u64,
     },
+}
+
+impl WalletError {
+    /// Returns the transaction that may still take effect. After any other error, the operation has
+    /// had no effect.
+    pub const fn pending_id(&self) -> Option<TxId> {
+        match self {
+            Self::Unconfirmed { id, .. } | Self::NotFinal { id, .. } => Some(*id),
+            Self::Client(_)
+            | Self::SshAgent(_)
+            | Self::Chain(_)
+            | Self::Randomness(_)
+            | Self::Rejected { .. }
+            | Self::Unrecorded(_) => None,
+        }
+    }
 }
 
 /// A signing key, its account and a client for one node.
@@ -256,7 +287,18 @@ impl Wallet {
     /// Fails if the node refuses the transaction, the ledger rejects it, or it is not final within
     /// `timeout`. The timeout restarts with each higher nonce, at most 100 times.
     pub fn execute(&self, op: Operation, timeout: Duration) -> Result<TransactionRow, WalletError> {
-        self.execute_with(op, timeout, || self.now(), VALIDITY_MS, |_| ())
+        self.execute_recorded(op, timeout, |_| Ok(()))
+    }
+
+    /// Like [`Self::execute`], but calls `record` before it sends a transaction. By then, any
+    /// transaction that it has recorded earlier is void.
+    pub(crate) fn execute_recorded(
+        &self,
+        op: Operation,
+        timeout: Duration,
+        record: impl Fn(&Attempt) -> io::Result<()>,
+    ) -> Result<TransactionRow, WalletError> {
+        self.execute_with(op, timeout, || self.now(), VALIDITY_MS, record, |_| ())
     }
 
     /// Like [`Self::execute`], but for a freeze or thaw, which must work whatever the local clocks
@@ -272,7 +314,14 @@ impl Wallet {
         mesh_time: TimeMs,
         on_accepted: impl FnMut(TransactionRow),
     ) -> Result<TransactionRow, WalletError> {
-        self.execute_with(op, timeout, || mesh_time, COMMAND_VALIDITY_MS, on_accepted)
+        self.execute_with(
+            op,
+            timeout,
+            || mesh_time,
+            COMMAND_VALIDITY_MS,
+            |_| Ok(()),
+            on_accepted,
+        )
     }
 
     fn execute_with(
@@ -281,6 +330,7 @@ impl Wallet {
         timeout: Duration,
         now: impl Fn() -> TimeMs,
         validity_ms: u64,
+        record: impl Fn(&Attempt) -> io::Result<()>,
         mut on_accepted: impl FnMut(TransactionRow),
     ) -> Result<TransactionRow, WalletError> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -306,8 +356,13 @@ impl Wallet {
             // The time that the user takes to confirm a signature in ssh-agent does not count.
             deadline_ms = deadline_ms.saturating_add(wall_ms().saturating_sub(began_ms));
 
-            let id = signed.id();
-            if let Err(error) = self.submit(&signed).map(&mut on_accepted) {
+            let attempt = Attempt {
+                signed,
+                absent_until: account.height,
+            };
+            record(&attempt).map_err(WalletError::Unrecorded)?;
+
+            if let Err(error) = self.submit(&attempt.signed).map(&mut on_accepted) {
                 let WalletError::Client(ClientError::Refused(problem)) = &error else {
                     return Err(error);
                 };
@@ -329,30 +384,59 @@ impl Wallet {
                 continue;
             }
 
-            // Wait for finality. If another transaction has used the nonce, the outer loop signs
-            // again.
-            loop {
-                let status = match self.wait_final(id, CHECK_INTERVAL.min(timeout)) {
-                    Err(WalletError::NotFinal { status, .. }) => status,
-                    finished => return finished,
-                };
-                if wall_ms() >= deadline_ms {
+            let left = Duration::from_millis(deadline_ms.saturating_sub(wall_ms()));
+            match self.follow(attempt, left) {
+                Ok(Some(row)) => return Ok(row),
+                Ok(None) => account = self.client.account(&sender)?,
+                Err(WalletError::NotFinal { id, status, .. }) => {
                     return Err(WalletError::NotFinal {
                         id,
                         status,
                         waited_ms: timeout_ms,
                     });
                 }
-
-                let latest = self.client.account(&sender)?;
-                if latest.next_nonce <= nonce {
-                    account = latest;
-                } else if self.is_absent(id, account.height, latest.height) {
-                    account = latest;
-                    break;
-                }
+                Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Waits until a transaction that was sent is final. Returns `None` if it is void, so that its
+    /// operation can be signed again.
+    pub(crate) fn follow(
+        &self,
+        mut attempt: Attempt,
+        timeout: Duration,
+    ) -> Result<Option<TransactionRow>, WalletError> {
+        let id = attempt.signed.id();
+        let began_ms = wall_ms();
+        loop {
+            match self.wait_final(id, CHECK_INTERVAL.min(timeout)) {
+                Err(WalletError::NotFinal { .. }) => {}
+                finished => return finished.map(Some),
+            }
+
+            let standing = attempt
+                .standing(&self.client)
+                .map_err(|source| WalletError::Unconfirmed { id, source })?;
+            let waited_ms = wall_ms().saturating_sub(began_ms);
+            match standing {
+                Standing::Void => return Ok(None),
+                Standing::Pending { status } if Duration::from_millis(waited_ms) >= timeout => {
+                    return Err(WalletError::NotFinal {
+                        id,
+                        status,
+                        waited_ms,
+                    });
+                }
+                Standing::Pending { .. } | Standing::Final(_) => {}
+            }
+        }
+    }
+
+    /// Sends a transaction again, in case it never arrived or the node has lost it.
+    pub(crate) fn resend(&self, attempt: &Attempt) {
+        // The node refuses a transaction that is final or void, which `Attempt::standing` reports.
+        let _ = self.submit(&attempt.signed);
     }
 
     /// Signs `op` with a slightly random expiry time and fee limit. Otherwise two processes that
@@ -377,15 +461,6 @@ impl Wallet {
         ))?)
     }
 
-    /// Returns whether transaction `id` is certainly in none of the blocks above `after`, up to
-    /// `last`. A node that skipped blocks by snapshot sync cannot tell.
-    fn is_absent(&self, id: TxId, after: Height, last: Height) -> bool {
-        matches!(
-            self.wait_final(id, Duration::ZERO),
-            Err(WalletError::NotFinal { .. })
-        ) && (after.next().0..=last.0).all(|height| self.client.block(Height(height)).is_ok())
-    }
-
     /// Calls [`ApiClient::submit`] on the wallet's node.
     pub fn submit(&self, signed: &SignedTransaction) -> Result<TransactionRow, WalletError> {
         self.client.submit(signed)
@@ -406,7 +481,17 @@ impl ApiClient {
         let body = HexBody {
             hex: hex::encode(signed.to_bytes()),
         };
-        Ok(self.call(routes::SUBMIT_TRANSACTION.with(&body))?)
+        match self.call(routes::SUBMIT_TRANSACTION.with(&body)) {
+            Ok(row) => Ok(row),
+            // Only an internal error leaves open whether the node has taken the transaction.
+            Err(ClientError::Refused(problem)) if problem.status != 500 => {
+                Err(ClientError::Refused(problem).into())
+            }
+            Err(source) => Err(WalletError::Unconfirmed {
+                id: signed.id(),
+                source,
+            }),
+        }
     }
 
     /// Waits until a transaction is final.
@@ -415,16 +500,19 @@ impl ApiClient {
     /// Fails if the ledger rejected the transaction or it is not final within `timeout`.
     pub fn wait_final(&self, id: TxId, timeout: Duration) -> Result<TransactionRow, WalletError> {
         let waited_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        let row = self.call(
-            routes::TRANSACTION
-                .at(&id)
-                .query(&Wait { wait_ms: waited_ms }),
-        )?;
+        let row = self
+            .call(
+                routes::TRANSACTION
+                    .at(&id)
+                    .query(&Wait { wait_ms: waited_ms }),
+            )
+            .map_err(|source| WalletError::Unconfirmed { id, source })?;
         match (row.status.as_str(), row.succeeded) {
             ("final", Some(true)) => Ok(row),
             ("final", _) => Err(WalletError::Rejected {
                 id,
                 reason: row.outcome.unwrap_or_default(),
+                code: row.rejection_code,
             }),
             (status, _) => Err(WalletError::NotFinal {
                 id,

@@ -214,6 +214,17 @@ fn hand_over(founder: &Person, newcomer: &Person, keys: &[(String, String)]) {
         founder.shell.run(&["freeze", "--reason", "again"]).code,
         Some(4)
     );
+
+    // The successor's voting power is now in the operator key.
+    let proposed = newcomer
+        .shell
+        .run_ok("gov propose text Next --key operator");
+    let (id, _) = proposed["proposed ".len()..].split_once(':').unwrap();
+    let asked = newcomer.shell.run(&["gov", "vote", id, "yes"]);
+    assert!(
+        asked.code == Some(2) && unwrapped(&asked.stderr).contains("--key operator (50"),
+        "{asked:?}"
+    );
 }
 
 /// Runs the guide's step 2 of the handover, and returns the values of its placeholders.

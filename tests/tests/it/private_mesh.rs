@@ -174,3 +174,35 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     node.signal(Signal::HUP);
     assert_eq!(node.ended().code, Some(0));
 }
+
+#[test]
+fn signed_command_never_guesses_between_two_networks() {
+    let ana = Member::init("ana");
+    let ports = Member::new("other");
+    let second = ana.shell.paste(
+        "second",
+        &format!(
+            "exec mesh30k init club --name ana --region KE --listen /ip4/127.0.0.1/tcp/{} \
+             --api-listen 127.0.0.1:{}",
+            ports.p2p_port, ports.api_port
+        ),
+    );
+    second.wait_for("Ctrl-C stops the node");
+
+    says(&ana, "network list", 0, &["club running", "lab running"]);
+    says(
+        &ana,
+        "freeze --reason drill",
+        2,
+        &["(club, lab)", "--network"],
+    );
+    says(&ana, "--network lav status", 2, &["club, lab"]);
+    says(
+        &ana,
+        "--network lab freeze --reason drill",
+        0,
+        &["on lab with key node"],
+    );
+    says(&ana, "thaw --reason over --network club", 4, &["on club"]);
+    says(&ana, "thaw --reason over --network lab", 0, &["on lab"]);
+}

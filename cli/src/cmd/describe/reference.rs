@@ -166,7 +166,16 @@ fn errors() -> String {
     format!(
         "Match on the codes below. Error messages may change in any release.\n\n\
          ## Exit codes\n\n\
-         {}## HTTP problem types\n\n\
+         {}## Errors with `--json`\n\n\
+         A command that fails before it has printed a result prints one object on stdout:\n\n\
+         ```json\n\
+         {{\"error\": {{\"code\": \"pending\", \"exit_code\": 7, \"message\": \"...\", \
+         \"transaction\": \"5f0c...\"}}}}\n\
+         ```\n\n\
+         `code` is a rejection code, a failure code or the last part of a problem type from this \
+         page. Otherwise it is `usage`, `unreachable`, `refused`, `pending`, `already_executed` or \
+         `failed`. `transaction` is present if the error concerns one.\n\n\
+         ## HTTP problem types\n\n\
          The API reports errors as RFC 9457 problem details. The `type` field has one of these \
          values.\n\n\
          {}## Failure codes\n\n\

@@ -1,6 +1,6 @@
 //! `mesh30k gov delegate`, and the arguments of the other writes that open no proposal.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 use mesh30k_api::routes;
 use mesh30k_ledger::features::governance::{ProposalStatus, Topic, Track};
@@ -8,8 +8,10 @@ use mesh30k_ledger::operation::{DelegateVotes, Operation};
 use mesh30k_ledger::types::ProposalId;
 use mesh30k_terminal::or_dash;
 
+use crate::exit::UsageError;
 use crate::render::Output;
-use crate::session::{NODE_KEY, Session};
+use crate::session::{NODE_KEY, OPERATOR_KEY, Session};
+use crate::voters::Voters;
 
 /// The key of a command that opens no proposal.
 #[derive(Args)]
@@ -35,6 +37,33 @@ pub(crate) struct OnProposal {
     pub(super) proposal: ProposalId,
     #[command(flatten)]
     pub(super) by: Signer,
+}
+
+/// Returns the key of a vote without `--key`. Fails if that would leave the voting power of the
+/// user's operator key unused.
+pub(super) fn default_key(session: &Session, proposal: ProposalId) -> Result<&'static str> {
+    let voters = Voters::own(session);
+    if voters.0.iter().all(|(name, _)| name == NODE_KEY) {
+        return Ok(NODE_KEY);
+    }
+
+    let client = session.client()?;
+    let row = client.proposal_for(proposal, &voters.accounts())?.row;
+    let mut choices = Vec::new();
+    let mut has_operator_power = false;
+    for voter in &row.voters {
+        if let (Some(name), Some(power @ 1..)) = (voters.name(&voter.account), voter.power) {
+            has_operator_power |= name == OPERATOR_KEY;
+            choices.push(format!("--key {name} ({})", row.format_power(power)));
+        }
+    }
+    if has_operator_power {
+        bail!(UsageError(format!(
+            "your key {OPERATOR_KEY} has voting power, so nothing was signed; vote with {}",
+            choices.join(" or ")
+        )));
+    }
+    Ok(NODE_KEY)
 }
 
 /// Sends a guardian's signal to cancel or enact a proposal, and reports whether the proposal is now

@@ -327,7 +327,7 @@ impl<'a> Launch<'a> {
             );
         } else if let Some(JoinedNode { folder, api, .. }) = running {
             let select_other = format!(
-                "for the one in {}, pass --api http://{api}",
+                "for the one in {}, pass --network with its name, or --api http://{api}",
                 folder.path().display()
             );
             warn("other commands now use this node", &select_other);

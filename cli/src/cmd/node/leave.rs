@@ -4,7 +4,8 @@
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+use clap::Args;
 use mesh30k_api::validators::ValidatorsAnswer;
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::operation::{GiveUpSeat, Operation};
@@ -13,6 +14,8 @@ use mesh30k_ledger::types::{AccountId, NodeId, SpanMs};
 use mesh30k_runtime::clock::monotonic;
 use serde_json::json;
 
+use super::leave_risk::losses;
+use crate::confirm::{is_confirmed, is_interactive};
 use crate::exit::RefusedError;
 use crate::output::note;
 use crate::render::Output;
@@ -22,30 +25,72 @@ pub(super) const HELP: &str = "Example: mesh30k node leave
 
 Needs no vote. Keep the node running until the command says that it may stop.
 It stays an ordinary node, and needs a vote to become a validator again.
+The command asks first if the network would then tolerate fewer faults.
 A candidate gives up its approval in the same way.";
 
 /// Time to wait for the handover, and then for the next block. It covers three readiness checks.
 const WAIT_MS: u64 = 60_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub(super) fn leave(session: &Session) -> Result<Output> {
-    let client = session.client()?;
-    if client.status()?.kind.is_membership_closed() {
-        bail!(RefusedError(Rejection::ValidatorsAutomatic.to_string()));
-    }
-    let account = session.account(NODE_KEY)?;
-    let before = client.validators()?;
-    if let Some(node) = node_of(&before, &account) {
-        // An earlier run of this command, or a vote, may have asked already.
-        if !before.is_leaving(node) {
-            session.submit(NODE_KEY, Operation::GiveUpSeat(GiveUpSeat {}))?;
+/// Arguments of `mesh30k node leave`.
+#[derive(Args)]
+pub(crate) struct Leave {
+    /// Do not ask, even if the network then tolerates fewer faults.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl Leave {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
+        let client = session.client()?;
+        if client.status()?.kind.is_membership_closed() {
+            bail!(RefusedError(Rejection::ValidatorsAutomatic.to_string()));
         }
-        note(format_args!(
-            "Keep the node running while the other nodes take over."
-        ));
-        await_handover(&client, node)?;
+        let account = session.account(NODE_KEY)?;
+        let before = client.validators()?;
+        let node = node_of(&before, &account);
+
+        // An earlier run of this command, or a vote, may have asked already.
+        if let Some(node) = node.filter(|node| !before.is_leaving(*node)) {
+            self.confirm(session, &losses(&before, node))?;
+            if session
+                .submit(NODE_KEY, Operation::GiveUpSeat(GiveUpSeat {}))?
+                .is_none()
+            {
+                return Ok(Output::empty());
+            }
+        }
+        if session.is_dry_run() {
+            return Ok(Output::new(&before).with_line("this node has no seat left to give up"));
+        }
+
+        if let Some(node) = node {
+            note("Keep the node running while the other nodes take over.");
+            await_handover(&client, node)?;
+        }
+        report_when_safe(&client, account)
     }
-    await_next_block(&client)?;
+
+    /// Says what the network loses, and fails unless the user accepts that.
+    fn confirm(&self, session: &Session, losses: &[String]) -> Result<()> {
+        for loss in losses {
+            note(loss);
+        }
+        if losses.is_empty() || self.yes || session.is_dry_run() {
+            return Ok(());
+        }
+
+        let refusal = "this node keeps its seat; add another validator first, or pass --yes";
+        ensure!(
+            is_interactive() && is_confirmed("Leave anyway?")?,
+            RefusedError(refusal.into())
+        );
+        Ok(())
+    }
+}
+
+fn report_when_safe(client: &ApiClient, account: AccountId) -> Result<Output> {
+    await_next_block(client)?;
 
     let after = client.validators()?;
     let mut out = Output::new(&json!({ "account": account, "validators": after.validators }));

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
+use mesh30k_client::journal::JournalError;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::operation::{BatchTransfer, Operation, TransferItem};
 use mesh30k_ledger::types::Uftns;
@@ -37,7 +38,10 @@ pub(super) fn pay(session: &Session, path: &Path, key: &str) -> Result<Output> {
     let count = transfers.len();
     let submitted = session.submit(key, Operation::BatchTransfer(BatchTransfer { transfers }));
     let submitted = submitted.map_err(|error| {
-        let is_rejected = matches!(error.downcast_ref(), Some(WalletError::Rejected { .. }));
+        let is_rejected = matches!(
+            error.downcast_ref(),
+            Some(JournalError::Wallet(WalletError::Rejected { .. }))
+        );
         if is_rejected {
             error.context("no payment was made")
         } else {

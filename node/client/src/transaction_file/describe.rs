@@ -9,13 +9,18 @@ use serde_json::{Value, json};
 use super::TransactionFile;
 
 impl TransactionFile {
-    /// Returns lines that describe the operation, with untrusted text escaped.
+    /// Calls [`describe`] on the file's operation.
     pub fn describe(&self) -> Vec<String> {
-        lines(&self.transaction().op)
-            .iter()
-            .map(|line| visible(line).into_owned())
-            .collect()
+        describe(&self.transaction().op)
     }
+}
+
+/// Returns lines that describe an operation, with untrusted text escaped. The first is a summary.
+pub fn describe(op: &Operation) -> Vec<String> {
+    lines(op)
+        .iter()
+        .map(|line| visible(line).into_owned())
+        .collect()
 }
 
 /// Describes `op` line by line. The patterns name every field, so that a new field cannot be signed

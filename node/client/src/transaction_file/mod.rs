@@ -32,6 +32,7 @@ use mesh30k_ledger::types::{AccountId, ChainId, SpanMs, TimeMs};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+pub use self::describe::describe;
 pub use self::fate::Fate;
 pub use self::open_files::OpenFiles;
 use crate::signing_key::SigningKey;

@@ -4,6 +4,7 @@ mod hosts;
 mod keys;
 mod payments;
 mod proposals;
+mod repeats;
 mod stake;
 
 use std::time::Duration;

@@ -429,7 +429,9 @@ fn test_network_survives_its_first_month() {
     month.live_until(19);
     month.step("a validator leaves", LAPTOPS[0], |month| {
         let leaver = &mut month.sites[LEAVER];
-        assert!(unwrapped(&leaver.enter().shell.run_ok("node leave")).contains("safe to stop"));
+        assert!(
+            unwrapped(&leaver.enter().shell.run_ok("node leave --yes")).contains("safe to stop")
+        );
         leaver.stop(Signal::INT);
     });
 

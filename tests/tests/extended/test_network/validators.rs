@@ -54,7 +54,19 @@ fn absent_candidate_is_seated_when_it_returns_and_the_founder_leaves() {
     let _ben_node = ben.starts("mesh30k join");
     wait_for_seats(&ana, "both are seated", |seats| seats.validators.len() == 3);
 
-    assert!(unwrapped(&ana.shell.run_ok("node leave")).contains("safe to stop"));
+    // Leaving also unseats Ben or Cem, so it needs consent.
+    for (options, code) in [(&["--dry-run"][..], 0), (&[], 4)] {
+        let warned = ana.shell.run(&[&["node", "leave"], options].concat());
+        assert!(
+            warned.code == Some(code) && unwrapped(&warned.stderr).contains("also loses its seat"),
+            "{warned:?}"
+        );
+    }
+    wait_for_seats(&ana, "nobody is leaving", |seats| {
+        seats.validators.len() == 3 && seats.leaving.is_empty()
+    });
+
+    assert!(unwrapped(&ana.shell.run_ok("node leave --yes")).contains("safe to stop"));
     drop(founder_node);
     wait_for_seats(&cem, "one validates and one waits", |seats| {
         (seats.validators.len(), seats.candidates.len()) == (1, 1)

@@ -1,0 +1,35 @@
+//! `mesh30k network list`.
+
+use crate::render::Output;
+use crate::session::Session;
+
+pub(super) fn list(session: &Session) -> Output {
+    let nodes = session.known_nodes();
+    let mut out = Output::new(&nodes);
+    if nodes.is_empty() {
+        out.hint(
+            "You have no node on this machine. Start one with `mesh30k init` or `mesh30k join`.",
+        );
+        return out;
+    }
+
+    let rows = nodes.iter().map(|node| {
+        let state = if node.is_running {
+            "running"
+        } else {
+            "stopped"
+        };
+        vec![
+            node.network.to_string(),
+            state.to_owned(),
+            node.api.clone(),
+            node.dir.display().to_string(),
+        ]
+    });
+    out.table(
+        &["network", "node", "API", "directory"],
+        &[],
+        rows.collect(),
+    );
+    out
+}

@@ -1,0 +1,107 @@
+//! What a network loses if one of its validators leaves.
+
+use mesh30k_api::validators::ValidatorsAnswer;
+use mesh30k_ledger::features::validators::{BYZANTINE_SEATS, Candidate, PendingSeats};
+use mesh30k_ledger::finality::{Validator, ValidatorSet};
+use mesh30k_ledger::types::NodeId;
+use mesh30k_terminal::count;
+
+/// Returns one sentence for each loss. The list is empty if the network stays as robust as it is.
+pub(super) fn losses(answer: &ValidatorsAnswer, leaver: NodeId) -> Vec<String> {
+    let seats = answer.validators.iter().map(|row| Validator {
+        node: row.node,
+        key: row.validator_key,
+        account: row.account,
+    });
+    let candidates = answer.candidates.iter().map(|row| Candidate {
+        seat: Validator {
+            node: row.node,
+            key: row.validator_key,
+            account: row.account,
+        },
+        expires: row.expires,
+    });
+    let pending = PendingSeats {
+        candidates: candidates.filter(|it| it.seat.node != leaver).collect(),
+        leaving: answer.leaving.iter().copied().chain([leaver]).collect(),
+        ..PendingSeats::default()
+    };
+    losses_of(&ValidatorSet(seats.collect()), &pending)
+}
+
+fn losses_of(current: &ValidatorSet, pending: &PendingSeats) -> Vec<String> {
+    // Assume the worst: a candidate that still waits is probably not running.
+    let is_seated = |seat: &Validator| current.get(seat.node).is_some();
+    let Some(next) = pending.next_set(current, &[], is_seated) else {
+        return Vec::new();
+    };
+
+    let mut losses = Vec::new();
+    for seat in &current.0 {
+        if next.get(seat.node).is_none() && !pending.leaving.contains(&seat.node) {
+            losses.push(format!(
+                "Node {} also loses its seat, because two validators would stop if either did.",
+                seat.node
+            ));
+        }
+    }
+
+    let may_fail = next.len() - next.quorum();
+    if may_fail < current.len() - current.quorum() {
+        losses.push(format!(
+            "The network goes from {} validators to {}, and stops if {} down.",
+            current.len(),
+            next.len(),
+            match may_fail {
+                0 => "that one is".to_owned(),
+                _ => format!("{} are", count(may_fail + 1, "validator")),
+            }
+        ));
+    }
+    if current.len() >= BYZANTINE_SEATS && next.len() < BYZANTINE_SEATS {
+        losses.push(format!(
+            "With fewer than {BYZANTINE_SEATS} validators, the network tolerates no Byzantine one."
+        ));
+    }
+    losses
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::keys::SecretKey;
+    use mesh30k_ledger::types::AccountId;
+
+    use super::*;
+
+    fn losses_if_last_of(size: u8) -> String {
+        let seats = (1..=size).map(|number| Validator {
+            node: NodeId(number.into()),
+            key: SecretKey::from_seed([number; 32]).public(),
+            account: AccountId([number; 20]),
+        });
+        let pending = PendingSeats {
+            leaving: [NodeId(size.into())].into(),
+            ..PendingSeats::default()
+        };
+        losses_of(&ValidatorSet(seats.collect()), &pending).join(" ")
+    }
+
+    #[test]
+    fn only_a_loss_of_fault_tolerance_is_reported() {
+        assert_eq!(
+            losses_if_last_of(3),
+            "Node 2 also loses its seat, because two validators would stop if either did. The \
+             network goes from 3 validators to 1, and stops if that one is down."
+        );
+        assert_eq!(
+            losses_if_last_of(4),
+            "With fewer than 4 validators, the network tolerates no Byzantine one."
+        );
+        assert_eq!(losses_if_last_of(5), "");
+        assert_eq!(
+            losses_if_last_of(6),
+            "The network goes from 6 validators to 5, and stops if 2 validators are down."
+        );
+        assert_eq!(losses_if_last_of(7), "");
+    }
+}
