@@ -179,7 +179,7 @@ pub enum Omission {
     #[error("not returned, because only out/ is")]
     OutsideOutDir,
     #[error("left in the job's $HOME or /tmp, and not returned; write results to out/")]
-    OutsideWorkDir,
+    Temporary,
     #[error("not returned, because it is a symbolic link; write a copy")]
     Link,
     #[error("not returned, because it is a device, a FIFO or a socket; create it in $TMPDIR")]

@@ -135,7 +135,7 @@ async fn everything_but_the_files_in_out_is_only_named(user: Option<u32>) {
         assert_eq!(outcome.files, ["good\n"]);
         let expected = [
             "OutsideOutDir: stray",
-            "OutsideWorkDir: .job-home/notes",
+            "Temporary: .job-home/notes",
             "Link: out/dir, out/file",
             r"Special: out/b\u000ad",
         ];

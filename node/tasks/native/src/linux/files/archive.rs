@@ -142,7 +142,7 @@ impl Selection {
             (Change::EmptyDirectory, _) if !returns_all => Ok(()),
             // A FIFO or a socket has no content.
             (Change::Omitted(Omission::Special), _) if returns_all || below_out.is_none() => Ok(()),
-            (_, None) if is_outside_work_dir(path) => Err(Omission::OutsideWorkDir),
+            (_, None) if is_outside_work_dir(path) => Err(Omission::Temporary),
             (_, None) => Err(Omission::OutsideOutDir),
             (Change::Omitted(omission), _) => Err(omission),
             (Change::Link(_), _) if !returns_all => Err(Omission::Link),
@@ -159,7 +159,7 @@ impl Selection {
 
         // A part fails if it loses a file that its caller has asked for.
         match omission {
-            Omission::Deleted | Omission::OutsideOutDir | Omission::OutsideWorkDir => {}
+            Omission::Deleted | Omission::OutsideOutDir | Omission::Temporary => {}
             Omission::TooLarge => self.fail(Exit::OutputLimit),
             Omission::InvalidName
             | Omission::Link
