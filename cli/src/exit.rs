@@ -87,6 +87,11 @@ pub(crate) struct ProgramExit(pub(crate) u8);
 #[error("{0}")]
 pub(crate) struct RefusedError(pub(crate) String);
 
+/// An error for a signed command that may still take effect.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct PendingError(pub(crate) String);
+
 /// An error indicating that the default node (the most recently joined one) is not running.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -154,6 +159,9 @@ impl ExitCode {
             return Some(Self::Unreachable);
         }
 
+        if cause.is::<PendingError>() {
+            return Some(Self::Pending);
+        }
         if cause.is::<RefusedError>()
             || matches!(
                 cause.downcast_ref(),
@@ -187,7 +195,7 @@ impl ExitCode {
         match cause.downcast_ref::<FileError>()? {
             FileError::Client(error) => Self::of_client(error),
             FileError::SshAgent(_) => None,
-            FileError::Malformed(_) => Some(Self::Usage),
+            FileError::Malformed(_) | FileError::OtherTransaction => Some(Self::Usage),
             _ => Some(Self::Refused),
         }
     }

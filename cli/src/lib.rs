@@ -38,6 +38,7 @@ mod published;
 mod render;
 mod say;
 mod screen;
+mod seat_risk;
 mod sending;
 mod session;
 mod signal;

@@ -36,7 +36,7 @@ use crate::features::topology::{
     SectorAttestationRecord, SectorRecord, Sponsorship, index,
 };
 use crate::features::upgrades::ProtocolRecord;
-use crate::features::validators::{EpochRecord, PendingSeats};
+use crate::features::validators::{EpochRecord, PendingSeats, Standbys};
 use crate::fees::BaseFee;
 use crate::finality::ValidatorSet;
 use crate::operators::Operators;
@@ -289,6 +289,7 @@ forms! {
     keyspace::EPOCH => "epoch": Epoch,
     keyspace::NEXT_VALIDATORS => "next_validators": ValidatorSet,
     PendingSeats::KEY => "pending_seats": PendingSeats,
+    Standbys::KEY => "standbys": Standbys,
     keyspace::CONTEXT => "context": ChainContext,
     keyspace::REGIONS => "regions": Regions,
     keyspace::BASE_FEE => "base_fee": BaseFee,

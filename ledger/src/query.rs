@@ -41,7 +41,7 @@ pub use tasks::{
     locked_for_work, needed_reserve, purpose_counts, scheduling_priority, waived_premium,
 };
 pub use upgrades::{pending_upgrade, protocol};
-pub use validators::{awaits_readiness, pending_seats};
+pub use validators::{awaits_readiness, pending_seats, standbys};
 
 use borsh::{BorshDeserialize, BorshSerialize};
 

@@ -63,6 +63,10 @@ rejections! {
         /// A signature does not match the transaction.
         8 "bad_signature" BadSignature(key: PublicKey)
             => "signature of key {key} is invalid; sign the transaction again";
+        /// The operation belongs to a protocol version that is not active yet.
+        191 "protocol_inactive" ProtocolInactive { needed: u64, active: u64 }
+            => "this needs protocol version {needed}, but version {active} is active; \
+                vote for `protocol_version={needed}` first";
     }
 
     Uncharged {

@@ -67,11 +67,18 @@ async fn dispatch(
                 from,
                 data,
                 token,
-            } if topic == lanes::TOPIC_FREEZE => {
-                let is_over_limit = control.admit(from, &access::TOPIC_FREEZE.quota).is_err();
-                let verdict = mesh
-                    .get()
-                    .map(|mesh| mesh.handle().freezes().on_gossip(&data));
+            } if topic == lanes::TOPIC_FREEZE || topic == lanes::TOPIC_ORDER => {
+                let is_over_limit = control
+                    .admit(from, &access::of_topic(&topic).quota)
+                    .is_err();
+                let freezes = mesh.get().map(|mesh| mesh.handle().freezes());
+                let verdict = freezes.map(|freezes| {
+                    if topic == lanes::TOPIC_FREEZE {
+                        freezes.on_gossip(&data)
+                    } else {
+                        freezes.on_order_gossip(&data)
+                    }
+                });
                 if is_over_limit && verdict != Some(ValidationResult::Accept) {
                     control.blame(from);
                 }

@@ -1,14 +1,20 @@
 //! `mesh30k freeze` and `mesh30k thaw`.
 
+mod order;
+
+use std::sync::Once;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
+use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
-use mesh30k_client::wallet::{FINAL_TIMEOUT, WalletError};
+use mesh30k_client::wallet::{FINAL_TIMEOUT, Wallet, WalletError};
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
-use mesh30k_ledger::types::{Scope, SpanMs};
+use mesh30k_ledger::transaction::Transaction;
+use mesh30k_ledger::types::{AccountId, Scope, SpanMs, TimeMs};
 use mesh30k_membership_core::freeze::HALTED_AFTER_MS;
+use mesh30k_membership_core::freeze::orders::opened_at;
 
 use crate::exit::RefusedError;
 use crate::output::note;
@@ -18,6 +24,7 @@ use crate::when::{HOUR_MS, MINUTE_MS, Span};
 
 /// Time to wait for a ledger that is known to have stalled.
 const STALLED_TIMEOUT: Duration = Duration::from_secs(2);
+const DEFAULT_DURATION: SpanMs = SpanMs(24 * HOUR_MS);
 
 /// Pause the work in a scope immediately (emergency stop).
 #[derive(Args)]
@@ -27,9 +34,10 @@ const STALLED_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Freeze {
     #[command(flatten)]
     order: FreezeArgs,
-    /// End the freeze automatically this long after the command is created, at most three days.
-    #[arg(long, default_value = "24h", value_parser = Span::within(MINUTE_MS, 72 * HOUR_MS))]
-    duration: Span,
+    /// End the freeze automatically this long after the first operator's command, at most three
+    /// days [default: that of the open order, or else 24h]
+    #[arg(long, value_parser = Span::within(MINUTE_MS, 72 * HOUR_MS))]
+    duration: Option<Span>,
 }
 
 /// End a freeze early.
@@ -56,49 +64,94 @@ struct FreezeArgs {
     key: String,
 }
 
+/// What the user has asked for.
+struct Request {
+    scope: Scope,
+    reason: String,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Freeze { duration: Option<SpanMs> },
+    Thaw,
+}
+
 impl Freeze {
-    pub(crate) const fn span(&self) -> SpanMs {
-        SpanMs(self.duration.ms)
+    pub(crate) fn span(&self) -> SpanMs {
+        self.duration
+            .map_or(DEFAULT_DURATION, |span| SpanMs(span.ms))
     }
 
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let FreezeArgs { scope, reason, key } = self.order;
-        let until = session.now()?.plus_ms(self.duration.ms);
-        submit(
-            session,
-            &key,
-            Operation::Freeze(FreezeOperation {
-                scope,
-                reason,
-                until,
-            }),
-        )
+        let duration = self.duration.map(|span| SpanMs(span.ms));
+        self.order.run(session, Kind::Freeze { duration })
     }
 }
 
 impl Thaw {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let FreezeArgs { scope, reason, key } = self.order;
-        submit(
-            session,
-            &key,
-            Operation::Thaw(ThawOperation { scope, reason }),
-        )
+        self.order.run(session, Kind::Thaw)
     }
 }
 
-/// Sends the command, and waits for the ledger. Returns the row of a pending transaction if the
-/// command takes effect without a block.
-fn send(session: &Session, key: &str, op: Operation) -> Result<Option<TransactionRow>> {
-    if session.is_dry_run() || session.is_offline() {
-        return session.submit(key, op);
+impl FreezeArgs {
+    fn run(self, session: &Session, kind: Kind) -> Result<Output> {
+        let Self { scope, reason, key } = self;
+        let request = Request {
+            scope,
+            reason,
+            kind,
+        };
+        let key = session.operator_key(&key, "")?;
+
+        if session.is_dry_run() || session.is_offline() {
+            session.submit(key, request.operation(session.now()?))?;
+            return Ok(Output::empty());
+        }
+
+        let wallet = session.wallet(key)?;
+        Session::announce_signer(&wallet, key)?;
+        session.warn_of_superseded(AccountId::of_scope(scope))?;
+        send(&wallet, key, &request)
+    }
+}
+
+impl Request {
+    const fn is_thaw(&self) -> bool {
+        matches!(self.kind, Kind::Thaw)
     }
 
-    let wallet = session.wallet(key)?;
-    Session::announce_signer(&wallet, key)?;
-    session.warn_of_superseded(op.sender(wallet.account()))?;
+    fn operation(&self, now: TimeMs) -> Operation {
+        let scope = self.scope;
+        let reason = self.reason.clone();
+        match self.kind {
+            Kind::Freeze { duration } => Operation::Freeze(FreezeOperation {
+                scope,
+                reason,
+                until: now.plus_ms(duration.unwrap_or(DEFAULT_DURATION).0),
+            }),
+            Kind::Thaw => Operation::Thaw(ThawOperation { scope, reason }),
+        }
+    }
 
-    let status = wallet.client().status()?;
+    /// Returns whether an open order does what the user asks. Its reason may differ.
+    fn is_met_by(&self, order: &Transaction) -> bool {
+        match (self.kind, &order.op) {
+            (Kind::Freeze { duration }, Operation::Freeze(freeze)) => {
+                let ordered = SpanMs(freeze.until.since_ms(opened_at(order)));
+                freeze.scope == self.scope && duration.is_none_or(|asked| asked == ordered)
+            }
+            (Kind::Thaw, Operation::Thaw(thaw)) => thaw.scope == self.scope,
+            _ => false,
+        }
+    }
+}
+
+/// Sends the command or a signature of it, and waits for the ledger unless that has stalled.
+fn send(wallet: &Wallet, key: &str, request: &Request) -> Result<Output> {
+    let client = wallet.client();
+    let status = client.status()?;
     let now = status.mesh_time();
     let is_stalled =
         status.halted.is_some() || now.0.abs_diff(status.final_time.0) >= HALTED_AFTER_MS;
@@ -108,54 +161,40 @@ fn send(session: &Session, key: &str, op: Operation) -> Result<Option<Transactio
         FINAL_TIMEOUT
     };
 
-    let is_freeze = matches!(op, Operation::Freeze(_));
-    let mut accepted = None;
-    let recorded = wallet.execute_emergency(op, timeout, now, |row| {
-        if accepted.replace(row).is_none() && is_freeze {
+    // An emergency stop must not depend on this route, which a node that has not been restarted
+    // after an update lacks. The node checks the signatures anyway.
+    let operators = client.call(routes::FREEZE_ORDERS).map(|it| it.operators);
+    if let Ok(operators) = &operators {
+        let advice = "select one with --key; `mesh30k gov info operators` lists them";
+        ensure!(
+            operators.keys.contains(&wallet.key().public()),
+            RefusedError(format!("the key `{key}` is not an operator key; {advice}"))
+        );
+    }
+
+    let op = request.operation(now);
+    let name = op.name();
+    let say_is_in_force = || {
+        if !request.is_thaw() {
             note("The freeze is in force on this node, which passes it on to the others.");
         }
-    });
+    };
+    let recorded = if operators.is_ok_and(|operators| operators.threshold > 1) {
+        let order = order::sign(wallet, request, now)?;
+        if order.missing > 0 {
+            return Ok(order::report_open(&order));
+        }
+        say_is_in_force();
+        wallet.wait_final(order.id, timeout)
+    } else {
+        let once = Once::new();
+        wallet.execute_emergency(op, timeout, now, |_| once.call_once(say_is_in_force))
+    };
+
     match recorded {
-        Err(WalletError::NotFinal { .. }) => Ok(accepted),
-        recorded => Ok(Some(recorded?)),
+        Err(WalletError::NotFinal { id, .. }) => Ok(report(name, client.transaction(&id)?)),
+        recorded => Ok(report(name, recorded?)),
     }
-}
-
-fn submit(session: &Session, key: &str, op: Operation) -> Result<Output> {
-    let name = op.name();
-    let key = session.operator_key(key, "")?;
-
-    // Submit immediately, because this is an emergency stop. Look up the operators only if
-    // submission fails.
-    let submitted = send(session, key, op).map_err(|error| {
-        if !matches!(error.downcast_ref(), Some(WalletError::Client(_))) {
-            return error;
-        }
-
-        match session
-            .client()
-            .ok()
-            .and_then(|client| client.operators().ok())
-        {
-            Some(operators) if operators.threshold >= 2 => RefusedError(format!(
-                "{} operators must sign; add --offline {name}.json, and let each operator run \
-                 `mesh30k wallet tx sign {name}.json`",
-                operators.threshold
-            ))
-            .into(),
-            Some(operators)
-                if session
-                    .public(key)
-                    .is_ok_and(|own| !operators.keys.contains(&own)) =>
-            {
-                let advice = "select one with --key; `mesh30k gov info operators` lists them";
-                RefusedError(format!("the key `{key}` is not an operator key; {advice}")).into()
-            }
-            _ => error,
-        }
-    });
-
-    Ok(submitted?.map_or_else(Output::empty, |row| report(name, row)))
 }
 
 /// Reports a freeze or thaw that the node has accepted.

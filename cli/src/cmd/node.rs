@@ -9,7 +9,6 @@ pub(crate) mod disk_space;
 mod export;
 mod jobs;
 mod leave;
-mod leave_risk;
 mod logs;
 pub(crate) mod mcp;
 mod recover;

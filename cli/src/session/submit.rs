@@ -183,7 +183,7 @@ impl Session {
         let id = tx.id();
         let missing = file.missing();
         let nonce = tx.nonce;
-        let until = tx.valid_until;
+        let until = file.deadline();
         let mut out = Output::new(
             &json!({"id": id, "missing_signatures": missing, "nonce": nonce, "valid_until": until}),
         );

@@ -31,8 +31,8 @@ const WRITES: [(&str, &str); 11] = [
     ),
     (
         "gov propose",
-        "parameters text pay stop-stream role remove-role validator remove-validator operators \
-         freeze thaw deny allow carbon-tables import-credits revert",
+        "parameters text pay stop-stream role remove-role validator standby remove-validator \
+         operators freeze thaw deny allow carbon-tables import-credits revert",
     ),
     ("gov award", "propose endorse cancel"),
     ("gov carbon", "attest signal report-intensity"),

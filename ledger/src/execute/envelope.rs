@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use super::growth::{self, Quote};
 use crate::block::{MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::freeze::highest_command_nonce;
-use crate::features::grants;
+use crate::features::governance::ProposalKind;
+use crate::features::{grants, upgrades};
 use crate::key_policy::KeyPolicy;
 use crate::movement::Reason;
 use crate::operation::{Effect, Operation};
@@ -143,6 +144,13 @@ pub(crate) fn authorize(
     check_stateless(signed, &working.chain.context)?;
     let tx = &signed.tx;
     let is_command = tx.op.needs_operators();
+
+    // Nodes of an earlier release could not decode a block with this proposal.
+    if let Operation::Propose(propose) = &tx.op
+        && let ProposalKind::Standby(_) = propose.kind
+    {
+        upgrades::protocol(working)?.must_have(upgrades::STANDBYS)?;
+    }
 
     if working.kind().is_membership_closed() && !is_command {
         for account in std::iter::once(&tx.account).chain(&tx.sponsor) {

@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, State, split_rejection};
 use crate::features::governance::kinds::seat::Plan;
 use crate::features::governance::{ProposalKind, RoleChange, terms};
-use crate::features::validators::{BYZANTINE_SEATS, PendingSeats};
+use crate::features::validators::{BYZANTINE_SEATS, PendingSeats, seats};
 use crate::operation::Propose;
 use crate::rejection::Rejection;
-use crate::types::Track;
+use crate::types::{NodeId, Track};
 use crate::working::{ExecError, WorkingState};
 
 /// What a proposal would change if it executed now.
@@ -40,7 +40,7 @@ fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simul
     match kind {
         ProposalKind::Seat(change) => {
             if let Plan::Request(pending) = change.plan(working)? {
-                describe_seats(working, &pending, &mut changes, &mut warnings)?;
+                describe_seats(working, change.node, &pending, &mut changes, &mut warnings)?;
             }
         }
         ProposalKind::Treasury(payment) if working.peek_account(&payment.to)?.is_none() => {
@@ -82,15 +82,20 @@ fn simulate(working: &mut WorkingState<'_>, kind: &ProposalKind) -> Result<Simul
     })
 }
 
-/// Describes the validator set that `pending` leads to if all its nodes are ready.
+/// Describes the validator set that a change of `changed` leads to, if all nodes are ready.
 fn describe_seats(
     working: &WorkingState<'_>,
+    changed: NodeId,
     pending: &PendingSeats,
     changes: &mut Vec<String>,
     warnings: &mut Vec<String>,
 ) -> Answer<()> {
     let current = &working.chain.validators;
-    let next = pending.next_set(current, &terms::overdue_validators(working)?, |_| true);
+    let mut standbys = seats::standbys(working)?;
+    standbys.nodes.remove(&changed);
+    standbys.absent_since.clear();
+    let overdue = terms::overdue_validators(working)?;
+    let next = standbys.next_set(pending, current, &overdue, working.now, |_| true);
     let next = next.as_ref().unwrap_or(current);
     let after = next.len();
 
@@ -98,7 +103,7 @@ fn describe_seats(
         .requested(current)
         .iter()
         .map(|seat| seat.node)
-        .filter(|node| next.get(*node).is_none())
+        .filter(|node| next.get(*node).is_none() && !standbys.nodes.contains(node))
     {
         if after == 1 {
             changes.push(format!(

@@ -1,7 +1,7 @@
 //! Queries about pending changes of the validator set.
 
 use super::{Answer, State};
-use crate::features::validators::{PendingSeats, readiness};
+use crate::features::validators::{PendingSeats, Standbys, readiness};
 use crate::keys::PublicKey;
 use crate::state::read;
 use crate::types::AccountId;
@@ -10,6 +10,11 @@ use crate::working::{ExecError, WorkingState};
 /// Returns the requested changes of the validator set, if there are any.
 pub fn pending_seats(state: State<'_>) -> Answer<Option<PendingSeats>> {
     read(state, PendingSeats::KEY)
+}
+
+/// Returns which of the candidates are standbys.
+pub fn standbys(state: State<'_>) -> Answer<Standbys> {
+    Ok(read(state, Standbys::KEY)?.unwrap_or_default())
 }
 
 /// Returns whether the node with this account and validator key should send a

@@ -148,6 +148,7 @@ tagged_enum! {
         112 ValidatorKeyReplaced(node: NodeId)
             => "node {node} has already replaced its validator key in the last 24 hours; it \
                 retries by itself";
+        113 ValidatorSeated(node: NodeId) => "node {node} is already a validator";
         38 ProposalSettled(proposal: ProposalId) => "proposal {proposal} is already settled";
         39 GuardianSignalled => "this guardian has already signalled; the other guardians must do \
             the same";

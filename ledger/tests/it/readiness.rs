@@ -5,7 +5,7 @@
 use crate::common::{World, alice, genesis, id_of, key};
 use crate::governance::propose;
 use crate::seats::{candidate, seat};
-use mesh30k_ledger::features::governance::ProposalStatus;
+use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, StandbyApproval};
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::features::validators::{APPROVAL_MS, PendingSeats, READINESS_CHECK_MS};
 use mesh30k_ledger::finality::ValidatorSet;
@@ -13,7 +13,7 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Bond, GiveUpSeat, Operation, RotateKey, SignalReady};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{PERIOD_MS, TimeMs, Uftns};
+use mesh30k_ledger::types::{NodeId, PERIOD_MS, TimeMs, Uftns};
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
@@ -105,7 +105,14 @@ fn numbers(set: &ValidatorSet) -> Vec<u8> {
 
 /// Returns a ledger on which every node qualifies for a seat, and the first `validators` have one.
 fn world(validators: usize) -> World {
+    world_of(validators, 1)
+}
+
+fn world_of(validators: usize, protocol_version: u64) -> World {
     let mut genesis = genesis();
+    genesis
+        .parameters
+        .set(Parameter::ProtocolVersion, protocol_version);
     genesis.validators.0.truncate(validators);
     genesis
         .parameters
@@ -172,6 +179,83 @@ fn validator_replaces_its_key_without_a_vote_once_a_day() {
     );
     world.run(PERIOD_MS, vec![]);
     assert!(is_executed(&mut world, 1, 91));
+}
+
+/// Returns a ledger of protocol version 3 on which node 5 stands by.
+fn world_with_standby(validators: usize) -> World {
+    let mut world = world_of(validators, 3);
+    let approval = standby(5, &key(55));
+    assert_eq!(world.pass(approval).status, ProposalStatus::Executed);
+    world.check_with(&[1, 2, 3, 4, 5]);
+    world
+}
+
+pub fn standby(node: u64, key: &SecretKey) -> ProposalKind {
+    ProposalKind::Standby(StandbyApproval {
+        node: NodeId(node),
+        key: key.public(),
+    })
+}
+
+impl World {
+    /// Makes a block every 5 s, as an idle chain does, while the nodes that are `up` answer.
+    fn idle_with(&mut self, up: &[u8], seconds: u64) {
+        for _ in 0..seconds / 5 {
+            self.run(4_990, vec![]);
+            self.answer_with(up.iter().map(|&n| (n, key(n + 50))));
+        }
+    }
+
+    fn standbys(&self) -> Vec<u64> {
+        let standbys = query::standbys(&self.state).unwrap();
+        standbys.nodes.iter().map(|node| node.0).collect()
+    }
+}
+
+#[test]
+fn standby_replaces_a_dead_validator_within_ten_minutes_but_not_a_rebooting_one() {
+    for seconds_into_interval in [0, 20, 115] {
+        let mut world = world_with_standby(3);
+        world.idle_with(&[1, 2, 3, 5], seconds_into_interval);
+        for _ in 0..2 {
+            world.idle_with(&[1, 3, 5], 290);
+            world.idle_with(&[1, 2, 3, 5], 20);
+        }
+        assert_eq!((world.seated(), world.standbys()), (vec![1, 2, 3], vec![5]));
+
+        world.idle_with(&[1, 2, 3, 5], seconds_into_interval);
+        world.idle_with(&[1, 3, 5], 540);
+        assert_eq!((world.seated(), world.standbys()), (vec![1, 3, 5], vec![2]));
+    }
+}
+
+#[test]
+fn absent_standby_replaces_nobody_and_one_standby_replaces_one() {
+    let mut world = world_with_standby(4);
+    world.idle_with(&[1, 2, 3], 600);
+    assert_eq!(world.seated(), [1, 2, 3, 4]);
+
+    // Nodes 3 and 4 are both gone, and only 4 has been for long enough.
+    world.idle_with(&[1, 2, 5], 60);
+    assert_eq!(world.seated(), [1, 2, 3, 5]);
+    world.idle_with(&[1, 2, 5], 600);
+    assert_eq!(world.seated(), [1, 2, 3, 5]);
+}
+
+#[test]
+fn standby_takes_the_seat_of_a_leaver_or_gets_its_own_by_vote() {
+    let mut world = world_with_standby(3);
+    world.must(&key(2), LEAVE);
+    world.check_with(&[1, 2, 3, 5]);
+    assert_eq!((world.seated(), world.standbys()), (vec![1, 3, 5], vec![]));
+
+    let mut world = world_with_standby(3);
+    world.admit(5);
+    world.check_with(&[1, 2, 3, 5]);
+    assert_eq!(
+        (world.seated(), world.standbys()),
+        (vec![1, 2, 3, 5], vec![])
+    );
 }
 
 #[test]

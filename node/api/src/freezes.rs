@@ -1,7 +1,11 @@
-//! `/v1/freezes`: active freezes.
+//! `/v1/freezes`: active freezes, and orders that are collecting signatures.
+
+use std::fmt;
 
 use mesh30k_ledger::features::freeze::Freezer;
-use mesh30k_ledger::types::{Scope, TimeMs};
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::types::{Scope, TimeMs, TxId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -31,5 +35,55 @@ impl FreezeRow {
                 format!("mesh30k gov propose thaw --scope {}", self.scope)
             }
         }
+    }
+}
+
+/// Response of `GET /v1/freezes/orders`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FreezeOrders {
+    pub operators: Operators,
+    pub orders: Vec<FreezeOrderRow>,
+}
+
+/// A freeze or thaw that several operators must sign.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct FreezeOrderRow {
+    /// The id of its transaction.
+    pub id: TxId,
+    pub scope: Scope,
+    /// The first operator's reason.
+    pub reason: String,
+    /// End of the freeze. Absent for a thaw.
+    pub until: Option<TimeMs>,
+    /// Time at which the order stops collecting signatures.
+    pub closes: TimeMs,
+    pub signed_by: Vec<PublicKey>,
+    /// Number of signatures that it still needs. At 0, it is in force.
+    pub missing: usize,
+    /// The canonical encoding of the transaction, with its signatures.
+    pub hex: String,
+}
+
+impl FreezeOrderRow {
+    /// Returns the name of the CLI command that signs the order.
+    pub const fn command(&self) -> &'static str {
+        match self.until {
+            Some(_) => "freeze",
+            None => "thaw",
+        }
+    }
+}
+
+impl fmt::Display for FreezeOrderRow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "order to {} {}", self.command(), self.scope)?;
+        if let Some(until) = self.until {
+            write!(f, " until {until}")?;
+        }
+        write!(
+            f,
+            " ({}): {} more must sign before {}",
+            self.reason, self.missing, self.closes
+        )
     }
 }

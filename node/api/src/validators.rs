@@ -37,6 +37,9 @@ pub struct CandidateRow {
     pub validator_key: PublicKey,
     /// End of the approval. Each readiness check that the node answers postpones it.
     pub expires: TimeMs,
+    /// Whether it takes a seat only from a validator that is dead or leaves.
+    #[serde(default)]
+    pub is_standby: bool,
 }
 
 impl ValidatorsAnswer {
@@ -69,6 +72,9 @@ impl ValidatorsAnswer {
                  running and reachable by then",
                 row.expires
             ),
+            Some(row) if row.is_standby => {
+                "stands by to replace a validator that is dead or leaves".to_owned()
+            }
             Some(_) => format!("is approved and waits for a seat: {}", self.obstacle()),
             None if self.leaving.contains(&node) => {
                 format!("is still a validator, and is leaving: {}", self.obstacle())

@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use mesh30k_api::accounts::AccountRow;
+use mesh30k_api::freezes::FreezeOrderRow;
 use mesh30k_api::routes;
 use mesh30k_api::transactions::{HexBody, TransactionRow};
 use mesh30k_api::wait::Wait;
@@ -322,6 +323,33 @@ impl Wallet {
             |_| Ok(()),
             on_accepted,
         )
+    }
+
+    /// Returns the transaction of a new order: a freeze or thaw that several operators must sign.
+    pub fn draft_order(
+        &self,
+        op: Operation,
+        mesh_time: TimeMs,
+    ) -> Result<Transaction, WalletError> {
+        let sender = op.sender(self.account);
+        let nonce = nonce_for(&op, self.client.account(&sender)?.pending_nonce, mesh_time);
+        let valid_until = mesh_time.plus_ms(COMMAND_VALIDITY_MS);
+        Ok(Transaction::new(
+            &self.context,
+            sender,
+            nonce,
+            valid_until,
+            FEE_LIMIT_DEFAULT,
+            op,
+        ))
+    }
+
+    /// Signs an order, and hands the signature to the node. The caller has checked what it orders.
+    pub fn sign_order(&self, order: Transaction) -> Result<FreezeOrderRow, WalletError> {
+        let body = HexBody {
+            hex: hex::encode(self.signed(order)?.to_bytes()),
+        };
+        Ok(self.client.call(routes::SIGN_FREEZE_ORDER.with(&body))?)
     }
 
     fn execute_with(

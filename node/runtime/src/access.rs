@@ -166,6 +166,8 @@ rules! {
     TOPIC_EVIDENCE = on_topic("gossip: evidence", Unregistered, 16, "checking certificates and writing one file");
     /// Freezes and thaws.
     TOPIC_FREEZE = on_topic("gossip: freeze", Unregistered, 120, "checking the operators' signatures");
+    /// Signatures of open freeze and thaw orders.
+    TOPIC_ORDER = on_topic("gossip: order", Unregistered, 600, "checking one operator's signature");
     /// Summaries and sector updates from coordinators.
     TOPIC_SECTOR = on_topic("gossip: summary, sector", Unregistered, 12_000, "one signature check");
 }
@@ -229,6 +231,7 @@ pub fn of_topic(topic: &str) -> &'static Rule {
         lanes::TOPIC_BLOCK => &TOPIC_BLOCK,
         lanes::TOPIC_EVIDENCE => &TOPIC_EVIDENCE,
         lanes::TOPIC_FREEZE => &TOPIC_FREEZE,
+        lanes::TOPIC_ORDER => &TOPIC_ORDER,
         _ => &TOPIC_SECTOR,
     }
 }

@@ -113,6 +113,8 @@ pub const TOPIC_BLOCK: &str = "block";
 pub const TOPIC_EVIDENCE: &str = "evidence";
 /// Freezes and thaws.
 pub const TOPIC_FREEZE: &str = "freeze";
+/// Single signatures of freezes and thaws that several operators must sign.
+pub const TOPIC_ORDER: &str = "order";
 /// Sector summaries.
 pub const TOPIC_SUMMARY: &str = "summary";
 

@@ -37,6 +37,8 @@ pub(super) fn routes() -> Routes {
         .route(routes::PARAMETERS, parameters)
         .route(routes::CONSTITUTION, constitution)
         .route(routes::FREEZES, safety::freezes)
+        .route(routes::FREEZE_ORDERS, safety::orders)
+        .route(routes::SIGN_FREEZE_ORDER, safety::sign_order)
         .route(routes::POLICY, safety::policy)
         .route(routes::ROLES, roles)
         .route(routes::OPERATORS, operators)
@@ -119,11 +121,13 @@ async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnsw
             .flat_map(|pending| pending.absent(&next))
             .collect();
         let pending = pending.unwrap_or_default();
+        let standbys = query::standbys(state)?.nodes;
         let candidate = |&Candidate { seat, expires }: &Candidate| CandidateRow {
             node: seat.node,
             account: seat.account,
             validator_key: seat.key,
             expires,
+            is_standby: standbys.contains(&seat.node),
         };
 
         Ok::<_, StateError>(ValidatorsAnswer {

@@ -204,7 +204,10 @@ fn submit_problem(error: &SubmitError) -> ApiError {
 
 fn freeze_problem(error: &FreezeError) -> ApiError {
     match error {
-        FreezeError::Order(_) | FreezeError::Rejected(_) => ApiError::refused(sentence(error)),
+        FreezeError::Order(_)
+        | FreezeError::Rejected(_)
+        | FreezeError::Refused(_)
+        | FreezeError::NotOneSignature => ApiError::refused(sentence(error)),
         FreezeError::State(_) => ApiError::internal(error),
     }
 }

@@ -154,10 +154,30 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
 }
 
 fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &str) {
-    ana.fails(
-        &format!("freeze --reason drill {api}"),
-        "2 operators must sign",
-    );
+    // Each operator signs through another node. A repetition does not count.
+    let elsewhere = format!("--api http://{}", validators[1].api);
+    for (command, effect, freezes) in [("freeze", "global frozen", 1), ("thaw", "global thawed", 0)]
+    {
+        for _ in 0..2 {
+            ana.fails(
+                &format!("{command} --reason drill {api}"),
+                "2 operators must sign",
+            );
+        }
+        wait_until("the order has arrived", TIMEOUT, || {
+            let shown = ben.run_ok(&format!("gov info operators {elsewhere}"));
+            shown
+                .contains("1 more must sign")
+                .then_some(())
+                .ok_or(shown)
+        });
+        let done = ben.run_ok(&format!("{command} --reason agreed {elsewhere}"));
+        assert!(done.contains(effect), "{done}");
+        for validator in validators {
+            validator.sees_freezes(freezes);
+        }
+    }
+
     ana.run_ok(&format!(
         "freeze --reason drill --offline freeze.json {api}"
     ));
@@ -181,12 +201,17 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
         validator.sees_freezes(1);
     }
     cem.run_ok(&format!("thaw --reason over --offline thaw.json {api}"));
-    cem.run_ok("wallet tx sign thaw.json --yes");
     cem.hands("thaw.json", ana);
-    ana.run_ok("wallet tx sign thaw.json --yes");
+    for signer in [ana, cem] {
+        signer.run_ok("wallet tx sign thaw.json --yes");
+    }
+    let copy = cem.shell.home().join("thaw.json");
     assert!(
-        ana.run_ok(&format!("wallet tx submit thaw.json {api}"))
-            .contains("global thawed")
+        ana.run_ok(&format!(
+            "wallet tx submit thaw.json {} {api}",
+            copy.display()
+        ))
+        .contains("global thawed")
     );
     ben.fails(
         &format!("wallet tx sign freeze.json --yes {api}"),

@@ -15,6 +15,7 @@ mod conflicts;
 mod dashboard;
 mod edge_cases;
 mod founding;
+mod freeze_orders;
 mod healing;
 mod health;
 mod jepsen;

@@ -20,6 +20,7 @@ use super::seats;
 use crate::exit::UsageError;
 use crate::parameter_values;
 use crate::render::Output;
+use crate::seat_risk::Consent;
 use crate::session::Session;
 use crate::when::{SECOND_MS, Span};
 
@@ -73,6 +74,17 @@ pub(crate) enum Kind {
         #[command(flatten)]
         by: Proposer,
     },
+    /// Propose a standby, which takes the seat of a validator that is dead or leaves.
+    #[command(after_help = "Example: mesh30k gov propose standby 5 \
+        6b23c0d5f35d1b11f9b683f0b0a617355deb11277d91ae091d399c655b87940d --key alice")]
+    Standby {
+        /// A node ID; the node must have bonded stake as a validator.
+        node: String,
+        /// The node's validator key, as shown by `mesh30k node identity` on its machine.
+        validator_key: PublicKey,
+        #[command(flatten)]
+        by: Proposer,
+    },
     /// Propose removing a validator or a candidate; to leave yourself, use `node leave`.
     #[command(
         after_help = "Example: mesh30k gov propose remove-validator 2 --title \"node 2 retires\" \
@@ -81,6 +93,8 @@ pub(crate) enum Kind {
     RemoveValidator {
         /// The validator's node ID.
         node: String,
+        #[command(flatten)]
+        consent: Consent,
         #[command(flatten)]
         by: Proposer,
     },
@@ -133,6 +147,8 @@ pub(crate) enum Kind {
         /// ID of the executed proposal.
         proposal: ProposalId,
         #[command(flatten)]
+        consent: Consent,
+        #[command(flatten)]
         by: Proposer,
     },
 }
@@ -154,7 +170,15 @@ impl Kind {
                 validator_key,
                 by,
             } => seats::propose(session, &node, Some(validator_key), by),
-            Self::RemoveValidator { node, by } => seats::propose(session, &node, None, by),
+            Self::Standby {
+                node,
+                validator_key,
+                by,
+            } => seats::propose_standby(session, &node, validator_key, by),
+            Self::RemoveValidator { node, consent, by } => {
+                consent.ask(session, session.node(&node)?)?;
+                seats::propose(session, &node, None, by)
+            }
             Self::Operators(args) => args.run(session),
             Self::Freeze(args) => args.run(session),
             Self::Thaw(args) => args.run(session),
@@ -172,7 +196,11 @@ impl Kind {
             }
             Self::CarbonTables(args) => args.run(session),
             Self::ImportCredits(args) => args.run(session),
-            Self::Revert { proposal, by } => proposing::revert(session, proposal, by),
+            Self::Revert {
+                proposal,
+                consent,
+                by,
+            } => proposing::revert(session, proposal, &consent, by),
         }
     }
 }

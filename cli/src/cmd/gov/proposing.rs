@@ -9,6 +9,7 @@ use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::features::governance::{
     ElectedRole, MAX_DESCRIPTION_BYTES, MAX_TITLE_BYTES, ProposalKind, ProposalStatus, Rules,
+    SeatChange,
 };
 use mesh30k_ledger::operation::{EnactProposal, Operation, Propose};
 use mesh30k_ledger::parameters::Parameter;
@@ -20,6 +21,7 @@ use crate::exit::{RefusedError, UsageError};
 use crate::output::note;
 use crate::parameter_values;
 use crate::render::{Output, emit};
+use crate::seat_risk::Consent;
 use crate::session::{NODE_KEY, Session};
 use crate::when::When;
 
@@ -353,7 +355,12 @@ pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<Output> 
     Ok(out)
 }
 
-pub(super) fn revert(session: &Session, proposal: ProposalId, by: Proposer) -> Result<Output> {
+pub(super) fn revert(
+    session: &Session,
+    proposal: ProposalId,
+    consent: &Consent,
+    by: Proposer,
+) -> Result<Output> {
     let detail = session.client()?.proposal(proposal)?;
     let undo = detail.undo.ok_or_else(|| {
         RefusedError(match detail.row.status {
@@ -365,5 +372,8 @@ pub(super) fn revert(session: &Session, proposal: ProposalId, by: Proposer) -> R
             ),
         })
     })?;
+    if let ProposalKind::Seat(SeatChange { node, key: None }) = undo {
+        consent.ask(session, node)?;
+    }
     by.propose(session, format!("revert proposal {proposal}"), undo)
 }

@@ -2,9 +2,11 @@
 
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
-use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
+use mesh30k_api::routes;
+use mesh30k_ledger::features::governance::{ProposalKind, SeatChange, StandbyApproval};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::types::visible;
 use mesh30k_terminal::{count, or_dash, utc};
 
 use super::proposing::Proposer;
@@ -25,6 +27,20 @@ pub(super) fn propose(
         session,
         format!("{verb} node {node} as a validator"),
         ProposalKind::Seat(SeatChange { node, key }),
+    )
+}
+
+pub(super) fn propose_standby(
+    session: &Session,
+    node: &str,
+    key: PublicKey,
+    by: Proposer,
+) -> Result<Output> {
+    let node = session.node(node)?;
+    by.propose(
+        session,
+        format!("add node {node} as a standby"),
+        ProposalKind::Standby(StandbyApproval { node, key }),
     )
 }
 
@@ -101,6 +117,14 @@ pub(super) fn operators(session: &Session) -> Result<Output> {
         ]
     });
     out.table(&["operator", "public key"], &[], rows.collect());
+
+    if operators.threshold > 1 {
+        for order in session.client()?.call(routes::FREEZE_ORDERS)?.orders {
+            out.line(visible(&order.to_string()));
+            let signers = order.signed_by.iter();
+            out.lines(signers.map(|key| format!("  signed by {key}")));
+        }
+    }
     Ok(out)
 }
 

@@ -10,7 +10,9 @@ use mesh30k_api::proposals::{
 };
 use mesh30k_api::routes;
 use mesh30k_api::tuning::CanaryRow;
-use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Track};
+use mesh30k_ledger::features::governance::{
+    ProposalKind, ProposalStatus, SeatChange, StandbyApproval, Track,
+};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AccountId, ProposalId, TimeMs};
 use mesh30k_terminal::{Line, Tone, count, from_now, percent};
@@ -54,9 +56,11 @@ impl ShowArgs {
             None
         };
         let seat = match (&detail.kind, detail.row.status) {
-            (ProposalKind::Seat(change), ProposalStatus::Executed) => {
-                Some(client.validators()?.describe(change.node))
-            }
+            (
+                ProposalKind::Seat(SeatChange { node, .. })
+                | ProposalKind::Standby(StandbyApproval { node, .. }),
+                ProposalStatus::Executed,
+            ) => Some(client.validators()?.describe(*node)),
             _ => None,
         };
 

@@ -95,7 +95,8 @@ fn propose(config: &Config, token: &SeatToken) -> Result<String> {
         effects.rules.voting_ms
     };
     let wait = SpanMs(voting_ms.saturating_add(effects.rules.timelock_ms));
-    let needs_partner = seats.validators.len() == 1 && seats.candidates.is_empty();
+    let needs_partner =
+        seats.validators.len() == 1 && seats.candidates.iter().all(|row| row.is_standby);
     let condition = if needs_partner {
         "it and a second candidate are"
     } else {

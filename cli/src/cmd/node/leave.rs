@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::Args;
 use mesh30k_api::validators::ValidatorsAnswer;
 use mesh30k_client::ApiClient;
@@ -14,11 +14,10 @@ use mesh30k_ledger::types::{AccountId, NodeId, SpanMs};
 use mesh30k_runtime::clock::monotonic;
 use serde_json::json;
 
-use super::leave_risk::losses;
-use crate::confirm::{is_confirmed, is_interactive};
 use crate::exit::RefusedError;
 use crate::output::note;
 use crate::render::Output;
+use crate::seat_risk::Consent;
 use crate::session::{NODE_KEY, Session};
 
 pub(super) const HELP: &str = "Example: mesh30k node leave
@@ -35,9 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Arguments of `mesh30k node leave`.
 #[derive(Args)]
 pub(crate) struct Leave {
-    /// Do not ask, even if the network then tolerates fewer faults.
-    #[arg(long, short)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 impl Leave {
@@ -52,7 +50,7 @@ impl Leave {
 
         // An earlier run of this command, or a vote, may have asked already.
         if let Some(node) = node.filter(|node| !before.is_leaving(*node)) {
-            self.confirm(session, &losses(&before, node))?;
+            self.consent.ask(session, node)?;
             if session
                 .submit(NODE_KEY, Operation::GiveUpSeat(GiveUpSeat {}))?
                 .is_none()
@@ -69,23 +67,6 @@ impl Leave {
             await_handover(&client, node)?;
         }
         report_when_safe(&client, account)
-    }
-
-    /// Says what the network loses, and fails unless the user accepts that.
-    fn confirm(&self, session: &Session, losses: &[String]) -> Result<()> {
-        for loss in losses {
-            note(loss);
-        }
-        if losses.is_empty() || self.yes || session.is_dry_run() {
-            return Ok(());
-        }
-
-        let refusal = "this node keeps its seat; add another validator first, or pass --yes";
-        ensure!(
-            is_interactive() && is_confirmed("Leave anyway?")?,
-            RefusedError(refusal.into())
-        );
-        Ok(())
     }
 }
 

@@ -38,10 +38,14 @@ pub(crate) enum Tx {
         mesh30k wallet tx sign freeze.json --key ben --yes")]
     Sign(SignArgs),
     /// Submit a file that has all its signatures, and wait until the transaction is final.
-    #[command(after_help = "Example: mesh30k wallet tx submit payment.json")]
+    #[command(after_help = "Examples:\n  \
+        mesh30k wallet tx submit payment.json\n  \
+        mesh30k wallet tx submit freeze-ana.json freeze-ben.json")]
     Submit {
         /// File signed with `wallet tx sign`.
         file: PathBuf,
+        /// Copies of it that others have signed; their signatures are merged.
+        copies: Vec<PathBuf>,
     },
 }
 
@@ -64,7 +68,7 @@ impl Tx {
         match self {
             Self::Show { file } => show(session, &file),
             Self::Sign(args) => sign(session, &args),
-            Self::Submit { file } => submit(session, &file),
+            Self::Submit { file, copies } => submit(session, &file, &copies),
         }
     }
 }
@@ -117,7 +121,7 @@ fn description(session: &Session, file: &TransactionFile) -> Vec<String> {
 
     lines.extend([
         format!("nonce        {}", tx.nonce),
-        format!("valid until  {}", tx.valid_until),
+        format!("valid until  {}", file.deadline()),
         format!("chain        {}", tx.chain),
         format!("genesis      {}", tx.genesis),
         format!("id           {}", tx.id()),
@@ -223,8 +227,12 @@ fn needed_key(session: &Session, file: &TransactionFile) -> Result<String> {
     }
 }
 
-fn submit(session: &Session, path: &Path) -> Result<Output> {
+fn submit(session: &Session, path: &Path, copies: &[PathBuf]) -> Result<Output> {
     let mut file = read(path)?;
+    for copy in copies {
+        file.merge(&read(copy)?)
+            .with_context(|| copy.display().to_string())?;
+    }
     let fate = ask_node(session, &mut file)?;
     ensure!(
         matches!(fate, Fate::Open | Fate::Pending),

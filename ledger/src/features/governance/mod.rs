@@ -66,7 +66,7 @@ pub use failure_reason::FailureReason;
 pub use findings::{Assessment, Finding};
 pub use kinds::{
     CarbonTableChange, CreditImport, MAX_CHANGES, ParameterChange, ProposalKind, RoleChange,
-    SeatChange, Stream, TREASURY_PERIOD_MS, TreasuryPayment,
+    SeatChange, StandbyApproval, Stream, TREASURY_PERIOD_MS, TreasuryPayment,
 };
 pub use proposal::Proposal;
 pub use roles::MAX_HOLDERS;

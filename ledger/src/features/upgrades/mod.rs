@@ -13,10 +13,12 @@ use crate::state::StateError;
 use crate::working::WorkingState;
 
 /// The newest protocol version that this build supports. All earlier versions are supported too.
-pub const NEWEST_VERSION: u64 = 2;
+pub const NEWEST_VERSION: u64 = 3;
 
 /// The first version that forbids control characters in proposal titles.
 pub(crate) const PLAIN_TITLES: u64 = 2;
+/// The first version that has standby validators.
+pub(crate) const STANDBYS: u64 = 3;
 
 pub(crate) fn protocol(working: &WorkingState<'_>) -> Result<ProtocolRecord, StateError> {
     working.must_read(ProtocolRecord::KEY)

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 use crate::finality::ValidatorSet;
+use crate::rejection::Rejection;
 use crate::types::{Height, NodeId};
 
 /// The protocol version of the next block. This record's storage key and encoding must never
@@ -70,6 +71,17 @@ impl ProtocolRecord {
                 since: self.since,
                 needed: self.version,
                 supported,
+            });
+        }
+        Ok(())
+    }
+
+    /// Rejects what needs a later version than the active one.
+    pub(crate) const fn must_have(&self, needed: u64) -> Result<(), Rejection> {
+        if self.version < needed {
+            return Err(Rejection::ProtocolInactive {
+                needed,
+                active: self.version,
             });
         }
         Ok(())

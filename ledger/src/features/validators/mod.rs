@@ -6,6 +6,7 @@ pub(crate) mod leave;
 mod pending;
 pub(crate) mod readiness;
 pub(crate) mod seats;
+mod standby;
 
 pub use epoch_record::EpochRecord;
 pub use epochs::MAX_EPOCHS;
@@ -14,3 +15,4 @@ pub use pending::{
 };
 pub use readiness::READINESS_CHECK_MS;
 pub use seats::{ends_epoch, next_validators};
+pub use standby::{DEAD_AFTER_MS, STANDBY_CHECK_MS, Standbys};

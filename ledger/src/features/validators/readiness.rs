@@ -1,8 +1,8 @@
 //! Readiness checks, which precede every change of a public network's validator set.
 //!
 //! A check opens when a change is requested, when a node that missed the last check reports, and
-//! once a day while a change is pending. It ends when all requested nodes have reported, or after
-//! [`READINESS_CHECK_MS`].
+//! once a day while a change is pending, or more often while there is a standby. It ends when all
+//! requested nodes have reported, or after [`READINESS_CHECK_MS`].
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -11,6 +11,7 @@ use thiserror::Error;
 
 use super::pending::{APPROVAL_MS, PendingSeats, ReadinessCheck};
 use super::seats;
+use super::standby::{STANDBY_CHECK_MS, Standbys};
 use crate::codec::encode;
 use crate::features::governance::terms;
 use crate::features::members::check_possession;
@@ -170,8 +171,14 @@ pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> 
         // The chain stalled during the check, so its reports are stale. Start again.
         age_ms > READINESS_CHECK_MS.saturating_mul(2)
     } else {
+        let has_standby = working.get(Standbys::KEY)?.is_some();
+        let interval_ms = if has_standby {
+            STANDBY_CHECK_MS
+        } else {
+            PERIOD_MS
+        };
         // An approval expires only in a check, so that a long outage does not end it.
-        age_ms >= PERIOD_MS
+        age_ms >= interval_ms
             || pending
                 .candidates
                 .iter()
@@ -208,10 +215,25 @@ fn conclude(working: &mut WorkingState<'_>, pending: &mut PendingSeats) -> Resul
         .retain(|candidate| now < candidate.expires);
 
     let current = working.chain.validators.clone();
-    let Some(next) = pending.next_set(&current, &terms::overdue_validators(working)?, is_ready)
-    else {
-        return Ok(());
+    let mut standbys = seats::standbys(working)?;
+    let absent = pending.absent(&current).into_iter();
+    standbys.note_absent(absent.filter(|node| current.get(*node).is_some()), now);
+
+    let overdue = terms::overdue_validators(working)?;
+    let Some(next) = standbys.next_set(pending, &current, &overdue, now, is_ready) else {
+        return seats::store_standbys(working, &standbys);
     };
+
+    // A validator that was replaced as dead stands by in turn, in case it returns.
+    let dead: Vec<NodeId> = standbys.dead(now).collect();
+    for seat in current.0.iter().filter(|seat| dead.contains(&seat.node)) {
+        if next.get(seat.node).is_none() && !pending.leaving.contains(&seat.node) {
+            pending.approve(*seat, now);
+            standbys.nodes.insert(seat.node);
+        }
+    }
+    seats::store_standbys(working, &standbys)?;
+
     if next.len() == 1 {
         // A validator that gives way only to avoid a set of two becomes a candidate.
         for seat in pending.requested(&current) {

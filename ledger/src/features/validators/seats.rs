@@ -8,6 +8,7 @@
 use super::epoch_record::EpochRecord;
 use super::epochs::MAX_EPOCHS;
 use super::pending::{PendingSeats, ReadinessCheck};
+use super::standby::Standbys;
 use crate::codec::{CodecError, decode};
 use crate::features::topology;
 use crate::finality::{Validator, ValidatorSet};
@@ -51,6 +52,23 @@ pub(crate) fn upcoming(working: &WorkingState<'_>) -> Result<ValidatorSet, State
 
 pub(crate) fn pending(working: &WorkingState<'_>) -> Result<PendingSeats, StateError> {
     Ok(working.read(PendingSeats::KEY)?.unwrap_or_default())
+}
+
+pub(crate) fn standbys(working: &WorkingState<'_>) -> Result<Standbys, StateError> {
+    Ok(working.read(Standbys::KEY)?.unwrap_or_default())
+}
+
+/// Stores the standbys. Chains of earlier protocol versions have none, and nothing is written there.
+pub(crate) fn store_standbys(
+    working: &mut WorkingState<'_>,
+    standbys: &Standbys,
+) -> Result<(), StateError> {
+    if !standbys.nodes.is_empty() {
+        working.write(Standbys::KEY.to_vec(), standbys);
+    } else if working.get(Standbys::KEY)?.is_some() {
+        working.remove(Standbys::KEY.to_vec());
+    }
+    Ok(())
 }
 
 /// Returns the account's node if it is a current validator, a next one or a candidate.
@@ -135,7 +153,12 @@ pub(super) fn store(
     working: &mut WorkingState<'_>,
     mut pending: PendingSeats,
 ) -> Result<(), StateError> {
-    pending.prune(&upcoming(working)?);
+    let validators = upcoming(working)?;
+    pending.prune(&validators);
+    let mut standbys = standbys(working)?;
+    standbys.prune(&pending, &validators);
+    store_standbys(working, &standbys)?;
+
     if pending.candidates.is_empty() && pending.leaving.is_empty() {
         working.remove(PendingSeats::KEY.to_vec());
     } else {

@@ -186,6 +186,10 @@ fn invalid_blocks(h: &mut History) {
         tx().sign(&[]),
         sponsored(world, &alice(), pay(&bob(), 5, 0), &bob()),
         altered(|signed| signed.signatures[0].signature = Signature([7; 64])),
+        world.signed(
+            &alice(),
+            Operation::Propose(Propose::new("a", crate::readiness::standby(5, &key(55)))),
+        ),
     ] {
         let Err(BlockError::VoidTransaction { rejection, .. }) = world.try_run(1, vec![signed])
         else {

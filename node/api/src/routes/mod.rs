@@ -596,6 +596,11 @@ routes! {
     CONSTITUTION: GET "/v1/constitution", ReadMesh => parameters::ConstitutionAnswer;
     /// List active freezes
     FREEZES: GET "/v1/freezes", ReadMesh => Vec<freezes::FreezeRow>;
+    /// List the freezes and thaws that are collecting signatures
+    FREEZE_ORDERS: GET "/v1/freezes/orders", ReadMesh => freezes::FreezeOrders;
+    /// Open or sign an order, with a transaction that has one operator's signature
+    SIGN_FREEZE_ORDER: POST "/v1/freezes/orders", Operate,
+        with transactions::HexBody => freezes::FreezeOrderRow;
     /// List the denied modules, agents and skills
     POLICY: GET "/v1/policy", ReadMesh => Vec<Denial>;
     /// List role holders

@@ -56,7 +56,12 @@ impl Topology for RosterTopology {
     }
 
     fn is_edge_topic(&self, topic: &str) -> bool {
-        [lanes::TOPIC_FREEZE, lanes::TOPIC_EVIDENCE].contains(&topic)
+        [
+            lanes::TOPIC_FREEZE,
+            lanes::TOPIC_ORDER,
+            lanes::TOPIC_EVIDENCE,
+        ]
+        .contains(&topic)
     }
 
     fn is_urgent_topic(&self, topic: &str) -> bool {

@@ -146,7 +146,7 @@ impl TransactionFile {
             },
             _ if account.next_nonce > tx.nonce => self.fate_of_nonce(client)?,
             _ if row.status != "unknown" => Fate::Pending,
-            _ if now > tx.valid_until => Fate::Expired(tx.valid_until),
+            _ if now > self.deadline() => Fate::Expired(self.deadline()),
             _ if matches!(tx.op, Operation::Freeze(_)) => Fate::Open,
             _ if account.pending_nonce < tx.nonce => Fate::Waiting {
                 next: account.pending_nonce,

@@ -24,7 +24,7 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, verify};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::operators::Operators;
-use mesh30k_ledger::signing::ChainContext;
+use mesh30k_ledger::signing::{ChainContext, KeyedSignature};
 use mesh30k_ledger::transaction::{
     MAX_SIGNATURES, MAX_TRANSACTION_BYTES, SignedTransaction, Transaction,
 };
@@ -59,6 +59,8 @@ pub enum FileError {
     SshAgent(#[from] SshAgentError),
     #[error("this is not a transaction file ({0}); create one with --offline FILE")]
     Malformed(String),
+    #[error("the files hold different transactions; all signers must sign copies of one file")]
+    OtherTransaction,
     #[error("the transaction was changed after key {0} signed it; do not use this file")]
     Tampered(PublicKey),
     #[error(
@@ -279,9 +281,32 @@ impl TransactionFile {
         usize::from(self.signers.threshold).saturating_sub(signed.count())
     }
 
+    /// Returns the last time at which it can be submitted. A freeze must not have ended by then.
+    pub fn deadline(&self) -> TimeMs {
+        let tx = &self.signed.tx;
+        match &tx.op {
+            Operation::Freeze(freeze) => tx.valid_until.min(freeze.until),
+            _ => tx.valid_until,
+        }
+    }
+
+    /// Adds the signatures of a copy that was signed in parallel.
+    ///
+    /// # Errors
+    /// Returns [`FileError::OtherTransaction`] if it is no copy.
+    pub fn merge(&mut self, copy: &Self) -> Result<(), FileError> {
+        if copy.signed.tx != self.signed.tx {
+            return Err(FileError::OtherTransaction);
+        }
+        for keyed in &copy.signed.signatures {
+            self.add_signature(*keyed);
+        }
+        Ok(())
+    }
+
     /// Says how many signatures are still needed, and by when.
     pub fn progress(&self) -> String {
-        let until = self.signed.tx.valid_until;
+        let until = self.deadline();
         match self.missing() {
             0 => format!(
                 "Not in force yet: it has all signatures, and must be submitted before {until}."
@@ -346,13 +371,16 @@ impl TransactionFile {
     /// # Errors
     /// Fails if the key is in ssh-agent, and the agent does not sign.
     pub fn sign(&mut self, key: &SigningKey) -> Result<(), FileError> {
-        let keyed = key.sign(&self.signed.tx.signing_hash())?;
+        self.add_signature(key.sign(&self.signed.tx.signing_hash())?);
+        Ok(())
+    }
+
+    fn add_signature(&mut self, keyed: KeyedSignature) {
         self.signed
             .signatures
             .retain(|other| other.key != keyed.key);
         self.signed.signatures.push(keyed);
         self.signed.signatures.sort_by_key(|keyed| keyed.key);
-        Ok(())
     }
 
     /// Replaces the list of signers with the ledger's, and drops the signatures of keys that no

@@ -5,6 +5,7 @@
 use mesh30k_ledger::features::faucet;
 use mesh30k_ledger::features::governance::{Constitution, ElectedRole, ParameterChange};
 use mesh30k_ledger::features::topology::NodeRegistration;
+use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisRole};
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -21,7 +22,8 @@ pub const SOLE_FOUNDER_NAME: &str = "founder";
 const MINUTE_MS: u64 = 60_000;
 
 /// Ledger parameter overrides for a public network.
-const PARAMETERS: [(Parameter, u64); 8] = [
+const PARAMETERS: [(Parameter, u64); 9] = [
+    (Parameter::ProtocolVersion, NEWEST_VERSION),
     (Parameter::VotingMs, 3 * PERIOD_MS),
     (Parameter::TimelockMs, 2 * PERIOD_MS),
     // With seven equal founder accounts, the quorum is three accounts. One person has at most two

@@ -20,6 +20,7 @@ use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::types::{AgentId, ClusterId, Height, PERIOD_MS, Scope, TimeMs};
 use mesh30k_types::time::MeshTimeUs;
 
+pub mod orders;
 mod view;
 
 pub use self::view::FreezeView;

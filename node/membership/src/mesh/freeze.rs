@@ -10,20 +10,25 @@
 //! The disk may hang. A command is therefore checked against an in-memory copy of the ledger's
 //! rules, and no code accesses the disk while it holds the lock on the freeze state.
 
+mod orders;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_ledger::features::freeze::{
-    FreezeCommand, FreezeCommandError, FreezeRecord, Freezer, highest_command_nonce,
+    FreezeBar, FreezeCommand, FreezeCommandError, FreezeRecord, Freezer, highest_command_nonce,
     verify_freeze_command,
 };
 use mesh30k_ledger::features::policy::Policy;
+use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{Scope, TimeMs, TxId};
+use mesh30k_membership_core::freeze::orders::{OpenOrders, OrderRefusal};
 use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Merged};
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::inbound::gossip_verdict;
@@ -57,6 +62,31 @@ pub enum FreezeError {
     /// The operator keys cannot be read from the ledger.
     #[error("cannot read the ledger")]
     State(#[from] StateError),
+    /// The order is closed, or its signer has reached a limit.
+    #[error("the signature was not taken")]
+    Refused(#[from] OrderRefusal),
+    #[error("an order must be sent with exactly one signature")]
+    NotOneSignature,
+}
+
+impl FreezeError {
+    /// Returns the verdict on gossip that fails with this error.
+    fn verdict(&self) -> ValidationResult {
+        match self {
+            // The sender of a barred freeze may not have seen the block with the thaw yet.
+            Self::Order(FreezeCommandError::Expired { .. })
+            | Self::State(_)
+            | Self::Rejected(_)
+            | Self::Refused(_) => {
+                tracing::debug!(error = ?self, "ignored gossiped freeze command");
+                ValidationResult::Ignore
+            }
+            Self::Order(_) | Self::NotOneSignature => {
+                tracing::warn!(error = ?self, "rejected gossiped freeze command");
+                ValidationResult::Reject
+            }
+        }
+    }
 }
 
 /// A callback for freeze changes.
@@ -81,6 +111,7 @@ struct FreezeState {
     rules: Option<CommandRules>,
     active: ActiveFreezes,
     held: BTreeMap<TxId, PendingCommand>,
+    open: OpenOrders,
     policy: Arc<Policy>,
     /// The last thaw received. The ledger state keeps no reason for a thaw, but the event log shows
     /// it.
@@ -101,6 +132,24 @@ impl FreezeState {
     fn free_nonce(&self, scope: Scope) -> Result<u64, StateError> {
         let next_nonce = self.rules()?.next_nonce(scope);
         Ok(self.active.free_nonce(scope, next_nonce))
+    }
+
+    /// Checks the nonce of a command that a client sends or signs.
+    fn check_nonce(&self, scope: Scope, tx: &Transaction, now: TimeMs) -> Result<(), FreezeError> {
+        let found = tx.nonce;
+        let expected = self.free_nonce(scope)?;
+        // A thaw that skipped nonces could end a freeze that its signers have not seen.
+        let highest = match tx.op {
+            Operation::Freeze(_) => highest_command_nonce(expected, now),
+            _ => expected,
+        };
+        if found < expected {
+            return Err(Rejection::Replayed { found, expected }.into());
+        }
+        if found > highest {
+            return Err(Rejection::NonceAhead { found, expected }.into());
+        }
+        Ok(())
     }
 }
 
@@ -136,7 +185,8 @@ impl FreezeHandle {
     /// Returns [`FreezeError`], and the command then has no effect.
     pub fn submit(&self, signed: SignedTransaction) -> Result<TxId, FreezeError> {
         let mut orders = self.0.orders.lock();
-        let order = self.verify(orders.rules()?, &signed)?;
+        let rules = orders.rules()?;
+        let order = self.verify(&rules.operators, &rules.bars, &signed)?;
         let id = order.id;
 
         // Anyone can add signatures to a pending command. Peers would blame this node for
@@ -145,19 +195,7 @@ impl FreezeHandle {
             return Ok(id);
         }
 
-        let found = order.nonce;
-        let expected = orders.free_nonce(order.scope)?;
-        // A thaw that skipped nonces could end a freeze that its signers have not seen.
-        let highest = match order.until {
-            Some(_) => highest_command_nonce(expected, self.0.transport.now().to_ms()),
-            None => expected,
-        };
-        if found < expected {
-            return Err(Rejection::Replayed { found, expected }.into());
-        }
-        if found > highest {
-            return Err(Rejection::NonceAhead { found, expected }.into());
-        }
+        orders.check_nonce(order.scope, &signed.tx, self.0.transport.now().to_ms())?;
         self.merge(&mut orders, order, signed.clone());
         drop(orders);
 
@@ -242,19 +280,7 @@ impl FreezeHandle {
             Ok(Merged::New) => ValidationResult::Accept,
             // The same command with different signatures is still a duplicate.
             Ok(Merged::Known) => ValidationResult::Ignore,
-            // The sender of a barred freeze may not have seen the block with the thaw yet.
-            Err(
-                error @ (FreezeError::Order(FreezeCommandError::Expired { .. })
-                | FreezeError::State(_)
-                | FreezeError::Rejected(_)),
-            ) => {
-                tracing::debug!(?error, "ignored gossiped freeze command");
-                ValidationResult::Ignore
-            }
-            Err(error) => {
-                tracing::warn!(?error, "rejected gossiped freeze command");
-                ValidationResult::Reject
-            }
+            Err(error) => error.verdict(),
         }
     }
 
@@ -276,13 +302,14 @@ impl FreezeHandle {
 
     fn verify(
         &self,
-        rules: &CommandRules,
+        operators: &Operators,
+        bars: &[FreezeBar],
         signed: &SignedTransaction,
     ) -> Result<FreezeCommand, FreezeError> {
         let now = self.0.transport.now().to_ms();
-        let order = verify_freeze_command(signed, &rules.operators, &self.0.ledger.context(), now)?;
+        let order = verify_freeze_command(signed, operators, &self.0.ledger.context(), now)?;
         if order.until.is_some() {
-            for bar in &rules.bars {
+            for bar in bars {
                 bar.check(order.scope, now)?;
             }
         }
@@ -294,7 +321,7 @@ impl FreezeHandle {
     fn apply_command(&self, signed: SignedTransaction) -> Result<Merged, FreezeError> {
         let mut orders = self.0.orders.lock();
         let rules = orders.rules()?;
-        let order = self.verify(rules, &signed)?;
+        let order = self.verify(&rules.operators, &rules.bars, &signed)?;
         if order.nonce < rules.next_nonce(order.scope) {
             return Ok(Merged::Known);
         }
@@ -318,6 +345,7 @@ impl FreezeHandle {
             tracing::debug!(%scope, is_thaw = thaw.is_some(), "accepted freeze command ahead of the ledger");
             orders.last_command = Some((id, now));
             orders.last_thaw = thaw;
+            orders.open.retain(|held| held.scope != scope);
             let sent_at = clock::monotonic();
             orders.held.insert(id, PendingCommand { signed, sent_at });
             self.0.transport.metrics().freezes.inc();
@@ -347,6 +375,10 @@ impl FreezeHandle {
         let mut orders = self.0.orders.lock();
         orders.active.drop_settled(&rules.next_nonces, now);
         orders.active.drop_overruled(&rules.operators, &rules.bars);
+        orders.open.retain(|held| {
+            rules.operators.keys.contains(&held.signature.key)
+                && held.order.nonce >= rules.next_nonce(held.scope)
+        });
         orders.rules = Some(rules);
         freezes.retain(|freeze| !orders.active.is_provisionally_thawed(freeze, tip.time, now));
         orders.active.on_ledger(tip.height, freezes);
@@ -465,9 +497,15 @@ fn log_policy(log: &EventLog, old: &Policy, new: &Policy) {
 /// Reconciles freezes with the ledger until cancelled.
 pub(super) async fn run(freezes: FreezeHandle, stop: CancellationToken) {
     let mut finals = freezes.0.ledger.finals();
+    let mut signatures_sent_at = clock::monotonic();
     loop {
         freezes.refresh();
         freezes.resend();
+        if clock::monotonic().since_ms(signatures_sent_at) >= RESEND_INTERVAL_MS {
+            signatures_sent_at = clock::monotonic();
+            freezes.resend_signatures();
+        }
+
         let now = freezes.0.transport.now();
         let until_end = freezes
             .next_change(now)

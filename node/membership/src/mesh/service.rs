@@ -261,11 +261,13 @@ impl MeshService {
 const SUBSCRIBE_EVERY: Duration = Duration::from_secs(1);
 
 async fn subscribe_to_freezes(control: &Control, stop: &CancellationToken) {
-    while let Err(error) = control.subscribe(lanes::TOPIC_FREEZE).await {
-        tracing::warn!(%error, "cannot subscribe to the freeze topic");
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(SUBSCRIBE_EVERY) => {}
+    for topic in [lanes::TOPIC_FREEZE, lanes::TOPIC_ORDER] {
+        while let Err(error) = control.subscribe(topic).await {
+            tracing::warn!(%error, topic, "cannot subscribe to a topic");
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = tokio::time::sleep(SUBSCRIBE_EVERY) => {}
+            }
         }
     }
 }

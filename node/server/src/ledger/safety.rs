@@ -2,11 +2,18 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::freezes::FreezeRow;
+use mesh30k_api::freezes::{FreezeOrderRow, FreezeOrders, FreezeRow};
+use mesh30k_api::transactions::HexBody;
 use mesh30k_ledger::features::freeze::FreezeRecord;
 use mesh30k_ledger::features::policy::Denial;
+use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::query;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_membership_core::freeze::orders::closes_at;
 
+use super::{freeze_problem, read_signed};
+use crate::http::extract::Body;
 use crate::http::problem::ApiError;
 use crate::state::ApiState;
 
@@ -53,6 +60,46 @@ pub(crate) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
     rows.retain(|row| row.until > now.to_ms());
     rows.sort_by_key(|row| (row.scope, std::cmp::Reverse(row.until)));
     Ok(rows)
+}
+
+pub(crate) async fn orders(State(state): State<ApiState>) -> Result<Json<FreezeOrders>, ApiError> {
+    let open = state.member()?.mesh.freezes().open_orders();
+    let (operators, open) = open.map_err(|error| ApiError::internal(&error))?;
+    let rows = open.iter().map(|order| order_row(order, &operators));
+    let orders = rows.collect::<Result<_, _>>()?;
+    Ok(Json(FreezeOrders { operators, orders }))
+}
+
+pub(crate) async fn sign_order(
+    State(state): State<ApiState>,
+    Body(body): Body<HexBody>,
+) -> Result<Json<FreezeOrderRow>, ApiError> {
+    let freezes = state.member()?.mesh.freezes();
+    let order = freezes
+        .sign_order(&read_signed("hex", &body.hex)?)
+        .map_err(|error| freeze_problem(&error))?;
+    let (operators, _) = freezes
+        .open_orders()
+        .map_err(|error| ApiError::internal(&error))?;
+    order_row(&order, &operators).map(Json)
+}
+
+fn order_row(order: &SignedTransaction, operators: &Operators) -> Result<FreezeOrderRow, ApiError> {
+    let (scope, reason, until) = match &order.tx.op {
+        Operation::Freeze(freeze) => (freeze.scope, &freeze.reason, Some(freeze.until)),
+        Operation::Thaw(thaw) => (thaw.scope, &thaw.reason, None),
+        _ => return Err(ApiError::bad_request("expected a freeze or thaw")),
+    };
+    Ok(FreezeOrderRow {
+        id: order.id(),
+        scope,
+        reason: reason.clone(),
+        until,
+        closes: closes_at(&order.tx),
+        signed_by: order.signatures.iter().map(|keyed| keyed.key).collect(),
+        missing: usize::from(operators.threshold).saturating_sub(order.signatures.len()),
+        hex: hex::encode(order.to_bytes()),
+    })
 }
 
 pub(crate) async fn policy(State(state): State<ApiState>) -> Result<Json<Vec<Denial>>, ApiError> {

@@ -159,7 +159,13 @@ fn assert_vote_removes_offender(mesh: &TestMesh) {
     let shell = Shell::of(home.path(), mesh).with("MESH30K_API", &mesh.node(OBSERVER).api_url());
     decide(
         &shell,
-        &["gov", "propose", "remove-validator", &OFFENDER.to_string()],
+        &[
+            "gov",
+            "propose",
+            "remove-validator",
+            "--yes",
+            &OFFENDER.to_string(),
+        ],
     );
     wait_until("the offender has lost its seat", RETURN_MAX, || {
         let set: Value = serde_json::from_str(&shell.run_ok("gov info validators --json")).unwrap();

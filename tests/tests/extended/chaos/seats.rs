@@ -2,8 +2,11 @@
 //! Killing a genesis validator shows that the new validator's votes count.
 
 use std::path::Path;
+use std::time::Duration;
 
-use mesh30k_tests::cli::Shell;
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_testnet::links::Links;
+use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::wait::wait_until;
 use serde_json::Value;
@@ -16,66 +19,7 @@ fn new_validator_replaces_killed_founder() {
     let mut mesh = TestMesh::start_for_voting(5, 4, 8);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
-    assert!(!is_validator(&mesh, NEW_VALIDATOR));
-    let config = mesh.node(NEW_VALIDATOR).config.display().to_string();
-    let identity = json(&shell, &["node", "identity", "--config", &config]);
-    let newcomer = mesh
-        .status(NEW_VALIDATOR)
-        .unwrap()
-        .node
-        .unwrap()
-        .to_string();
-    let seat = [
-        "gov",
-        "propose",
-        "validator",
-        &newcomer,
-        identity["validator_key"].as_str().unwrap(),
-    ];
-    let unbonded = shell.run(&[&seat[..], &["--key", "alice"]].concat());
-    let is_explained = unbonded
-        .stderr
-        .contains("insufficient validator stake: 100.000000 FTNS required");
-    assert!(unbonded.code == Some(4) && is_explained, "{unbonded:?}");
-    let account_key = mesh
-        .node(NEW_VALIDATOR)
-        .data_dir
-        .join("keys/account.key")
-        .display()
-        .to_string();
-    json(
-        &shell,
-        &[
-            "wallet",
-            "send",
-            "150",
-            identity["account"].as_str().unwrap(),
-            "--key",
-            "alice",
-        ],
-    );
-    json(
-        &shell,
-        &[
-            "wallet",
-            "stake",
-            "add",
-            "100",
-            "--role",
-            "validator",
-            "--key",
-            &account_key,
-        ],
-    );
-    wait_until("the node qualifies for a seat", RETURN_MAX, || {
-        let trial = shell.run(&[&seat[..], &["--key", "alice", "--dry-run"]].concat());
-        if trial.code == Some(0) {
-            Ok(())
-        } else {
-            Err(trial.stderr)
-        }
-    });
-    decide(&shell, &seat);
+    let newcomer = approve(&mesh, &shell, "validator");
     wait_is_validator(&mesh, NEW_VALIDATOR, true);
     mesh.pay(NEW_VALIDATOR);
 
@@ -123,6 +67,105 @@ fn new_validator_replaces_killed_founder() {
     mesh.wait_caught_up(NEW_VALIDATOR, 3);
     assert!(is_validator(&mesh, NEW_VALIDATOR));
     let _ = mesh.wait_same_chain();
+}
+
+#[test]
+#[ignore = "waits nine minutes for a validator to count as dead: make soak"]
+fn standby_takes_the_seat_of_a_killed_validator_within_ten_minutes() {
+    let mut mesh = TestMesh::start_with(5, 3, 8, |layout| {
+        layout.emulate_launched(Links::Distant).unwrap();
+        layout.genesis.parameters.set(Parameter::VotingMs, 10_000);
+        layout.write().unwrap();
+    });
+    let home = tempfile::tempdir().unwrap();
+    let shell = Shell::of(home.path(), &mesh);
+    approve(&mesh, &shell, "standby");
+    wait_until("the node stands by", RETURN_MAX, || {
+        let shown = unwrapped(&shell.run_ok("gov info validators"));
+        shown.contains("stands by").then_some(()).ok_or(shown)
+    });
+
+    mesh.kill(2);
+    wait_until("the standby has the seat", Duration::from_secs(600), || {
+        is_validator(&mesh, NEW_VALIDATOR)
+            .then_some(())
+            .ok_or("not yet".to_owned())
+    });
+
+    // Without the standby's votes, one of three would be left.
+    mesh.pay(NEW_VALIDATOR);
+    mesh.kill(3);
+    mesh.pay(1);
+    mesh.restart(3);
+    mesh.restart(2);
+    mesh.wait_caught_up(2, 1);
+    assert!(!is_validator(&mesh, 2), "it regained its seat");
+    let _ = mesh.wait_same_chain();
+}
+
+/// Bonds the stake of the new node, and approves it as a `role` by vote. Returns its id.
+fn approve(mesh: &TestMesh, shell: &Shell, role: &str) -> String {
+    assert!(!is_validator(mesh, NEW_VALIDATOR));
+    let config = mesh.node(NEW_VALIDATOR).config.display().to_string();
+    let identity = json(shell, &["node", "identity", "--config", &config]);
+    let newcomer = mesh
+        .status(NEW_VALIDATOR)
+        .unwrap()
+        .node
+        .unwrap()
+        .to_string();
+    let seat = [
+        "gov",
+        "propose",
+        role,
+        &newcomer,
+        identity["validator_key"].as_str().unwrap(),
+    ];
+    let unbonded = shell.run(&[&seat[..], &["--key", "alice"]].concat());
+    let is_explained = unbonded
+        .stderr
+        .contains("insufficient validator stake: 100.000000 FTNS required");
+    assert!(unbonded.code == Some(4) && is_explained, "{unbonded:?}");
+    let account_key = mesh
+        .node(NEW_VALIDATOR)
+        .data_dir
+        .join("keys/account.key")
+        .display()
+        .to_string();
+    json(
+        shell,
+        &[
+            "wallet",
+            "send",
+            "150",
+            identity["account"].as_str().unwrap(),
+            "--key",
+            "alice",
+        ],
+    );
+    json(
+        shell,
+        &[
+            "wallet",
+            "stake",
+            "add",
+            "100",
+            "--role",
+            "validator",
+            "--key",
+            &account_key,
+        ],
+    );
+    wait_until("the node qualifies for a seat", RETURN_MAX, || {
+        let trial = shell.run(&[&seat[..], &["--key", "alice", "--dry-run"]].concat());
+        if trial.code == Some(0) {
+            Ok(())
+        } else {
+            Err(trial.stderr)
+        }
+    });
+    decide(shell, &seat);
+    newcomer
 }
 
 /// Proposes a change as Alice and votes yes with most of the voting power.

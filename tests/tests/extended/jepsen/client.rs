@@ -258,7 +258,7 @@ impl<'a> Client<'a> {
             .iter()
             .any(|seat| seat.node == NodeId(CANDIDATE as u64))
         {
-            return Ok(format!("remove-validator {CANDIDATE}"));
+            return Ok(format!("remove-validator {CANDIDATE} --yes"));
         }
         let identity = self
             .cluster

@@ -15,7 +15,7 @@ pub use carbon_tables::CarbonTableChange;
 pub use credit_import::CreditImport;
 pub use parameters::{MAX_CHANGES, ParameterChange};
 pub use role::RoleChange;
-pub use seat::SeatChange;
+pub use seat::{SeatChange, StandbyApproval};
 pub use treasury::{Stream, TREASURY_PERIOD_MS, TreasuryPayment};
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -75,6 +75,8 @@ pub enum ProposalKind {
     Operators(Operators),
     /// Denies a module, an agent or a skill, or allows it again.
     Policy(PolicyChange),
+    /// Approves a standby validator. It needs protocol version 3.
+    Standby(StandbyApproval),
 }
 
 impl ProposalKind {
@@ -95,6 +97,7 @@ impl ProposalKind {
             Self::Thaw(scope) => vec![format!("{scope} is thawed")],
             Self::Operators(operators) => operators::sentences(operators),
             Self::Policy(change) => change.sentences(),
+            Self::Standby(approval) => vec![approval.to_string()],
         }
     }
 
@@ -103,7 +106,7 @@ impl ProposalKind {
         match self {
             Self::Text => Topic::General,
             Self::Parameter(_) | Self::Canary(_) => parameters::topic(self.parameter_changes()),
-            Self::Role(_) | Self::Seat(_) | Self::Operators(_) => Topic::Roles,
+            Self::Role(_) | Self::Seat(_) | Self::Standby(_) | Self::Operators(_) => Topic::Roles,
             Self::CreditImport(_)
             | Self::Treasury(_)
             | Self::StopStream(_)
@@ -130,7 +133,12 @@ impl ProposalKind {
     pub fn conflicts_with(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Role(a), Self::Role(b)) => (a.role, a.account) == (b.role, b.account),
-            (Self::Seat(a), Self::Seat(b)) => a.node == b.node,
+            (
+                Self::Seat(SeatChange { node: a, .. })
+                | Self::Standby(StandbyApproval { node: a, .. }),
+                Self::Seat(SeatChange { node: b, .. })
+                | Self::Standby(StandbyApproval { node: b, .. }),
+            ) => a == b,
             (Self::StopStream(a), Self::StopStream(b)) => a == b,
             (Self::CarbonTables(a), Self::CarbonTables(b)) => a.overlaps(b),
             (Self::Operators(_), Self::Operators(_)) => true,
@@ -158,7 +166,11 @@ impl ProposalKind {
     /// Returns the track of a proposal that opens now.
     pub(super) fn track(&self, working: &WorkingState<'_>) -> Result<Track, StateError> {
         let is_constitutional = match self {
-            Self::Role(_) | Self::Seat(_) | Self::Operators(_) | Self::CreditImport(_) => true,
+            Self::Role(_)
+            | Self::Seat(_)
+            | Self::Standby(_)
+            | Self::Operators(_)
+            | Self::CreditImport(_) => true,
             Self::Parameter(_) | Self::Canary(_) => self
                 .parameter_changes()
                 .iter()
@@ -178,7 +190,7 @@ impl ProposalKind {
     pub(super) fn wait_ms(&self, working: &WorkingState<'_>) -> Result<Option<u64>, StateError> {
         Ok(match self {
             // The terms match the validators again once the next epoch has begun.
-            Self::Seat(_) => seats::is_changing(working)?.then_some(1),
+            Self::Seat(_) | Self::Standby(_) => seats::is_changing(working)?.then_some(1),
             // No funds move during a global freeze.
             Self::Treasury(_) | Self::CreditImport(_) => {
                 working.globals().frozen_since.map(|_| FROZEN_RETRY_MS)
@@ -203,6 +215,7 @@ impl ProposalKind {
             Self::Thaw(scope) => voted::check_thaw(working, scope),
             Self::Operators(operators) => operators::check(working, operators),
             Self::Policy(change) => change.check(working),
+            Self::Standby(approval) => approval.check(working),
         }
     }
 
@@ -244,6 +257,7 @@ impl ProposalKind {
                 Ok(Some(Self::Operators(operators::apply(working, operators)?)))
             }
             Self::Policy(change) => Ok(Some(Self::Policy(change.apply(working, proposal.id)))),
+            Self::Standby(approval) => Ok(Some(Self::Seat(approval.apply(working)?))),
         }
     }
 }

@@ -9,6 +9,7 @@ use std::fmt;
 
 use crate::features::governance::terms;
 use crate::features::staking::{BondRecord, StakeRole};
+use crate::features::upgrades;
 use crate::features::validators::{MAX_SEATS, PendingSeats, readiness, seats};
 use crate::finality::Validator;
 use crate::keys::PublicKey;
@@ -41,6 +42,25 @@ pub struct SeatChange {
     pub key: Option<PublicKey>,
 }
 
+/// Approves a node to take the seat of a validator that is dead or leaves.
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
+pub struct StandbyApproval {
+    pub node: NodeId,
+    /// The key with which the node will sign headers and votes.
+    pub key: PublicKey,
+}
+
 /// The result of a [`SeatChange`] in the current state.
 pub(crate) enum Plan {
     /// The validator begins its next term.
@@ -58,6 +78,45 @@ impl fmt::Display for SeatChange {
                 self.node
             ),
             None => write!(f, "node {} leaves the validator set", self.node),
+        }
+    }
+}
+
+impl fmt::Display for StandbyApproval {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { node, key } = self;
+        write!(
+            f,
+            "node {node} stands by to replace a validator that is dead or leaves, with key {key}"
+        )
+    }
+}
+
+impl StandbyApproval {
+    pub(super) fn check(&self, working: &WorkingState<'_>) -> Result<(), ExecError> {
+        upgrades::protocol(working)?.must_have(upgrades::STANDBYS)?;
+        if seats::upcoming(working)?.get(self.node).is_some() {
+            return Err(Rejection::AlreadyDone(Done::ValidatorSeated(self.node)).into());
+        }
+        self.as_candidate().plan(working).map(drop)
+    }
+
+    /// Returns the change that ends the approval.
+    pub(super) fn apply(&self, working: &mut WorkingState<'_>) -> Result<SeatChange, ExecError> {
+        self.as_candidate().apply(working)?;
+        let mut standbys = seats::standbys(working)?;
+        standbys.nodes.insert(self.node);
+        seats::store_standbys(working, &standbys)?;
+        Ok(SeatChange {
+            node: self.node,
+            key: None,
+        })
+    }
+
+    const fn as_candidate(&self) -> SeatChange {
+        SeatChange {
+            node: self.node,
+            key: Some(self.key),
         }
     }
 }
@@ -114,6 +173,12 @@ impl SeatChange {
             .find(|seat| seat.node == self.node)
             .map(|seat| seat.key);
         seats::request(working, pending)?;
+
+        // A standby that is approved as a validator no longer waits for a vacancy.
+        let mut standbys = seats::standbys(working)?;
+        standbys.nodes.remove(&self.node);
+        seats::store_standbys(working, &standbys)?;
+
         Ok(Some(Self {
             node: self.node,
             key,

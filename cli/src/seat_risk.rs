@@ -1,13 +1,50 @@
-//! What a network loses if one of its validators leaves.
+//! What a network loses if one of its validators leaves or is removed, and the user's consent to it.
 
+use anyhow::{Result, ensure};
+use clap::Args;
 use mesh30k_api::validators::ValidatorsAnswer;
-use mesh30k_ledger::features::validators::{BYZANTINE_SEATS, Candidate, PendingSeats};
+use mesh30k_ledger::features::validators::{BYZANTINE_SEATS, Candidate, PendingSeats, Standbys};
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_terminal::count;
 
+use crate::confirm::{is_confirmed, is_interactive};
+use crate::exit::RefusedError;
+use crate::output::note;
+use crate::session::Session;
+
+/// The option of the commands that unseat a validator.
+#[derive(Args)]
+pub(crate) struct Consent {
+    /// Do not ask, even if the network then tolerates fewer faults.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl Consent {
+    /// Says what the network loses without `leaver`, and fails unless the user accepts that.
+    pub(crate) fn ask(&self, session: &Session, leaver: NodeId) -> Result<()> {
+        let losses = losses(&session.client()?.validators()?, leaver);
+        for loss in &losses {
+            note(loss);
+        }
+        if losses.is_empty() || self.yes || session.is_dry_run() {
+            return Ok(());
+        }
+
+        let refusal = format!(
+            "node {leaver} keeps its seat; add another validator or a standby first, or pass --yes"
+        );
+        ensure!(
+            is_interactive() && is_confirmed("Continue anyway?")?,
+            RefusedError(refusal)
+        );
+        Ok(())
+    }
+}
+
 /// Returns one sentence for each loss. The list is empty if the network stays as robust as it is.
-pub(super) fn losses(answer: &ValidatorsAnswer, leaver: NodeId) -> Vec<String> {
+fn losses(answer: &ValidatorsAnswer, leaver: NodeId) -> Vec<String> {
     let seats = answer.validators.iter().map(|row| Validator {
         node: row.node,
         key: row.validator_key,
@@ -26,16 +63,25 @@ pub(super) fn losses(answer: &ValidatorsAnswer, leaver: NodeId) -> Vec<String> {
         leaving: answer.leaving.iter().copied().chain([leaver]).collect(),
         ..PendingSeats::default()
     };
-    losses_of(&ValidatorSet(seats.collect()), &pending)
-}
-
-fn losses_of(current: &ValidatorSet, pending: &PendingSeats) -> Vec<String> {
-    // Assume the worst: a candidate that still waits is probably not running.
-    let is_seated = |seat: &Validator| current.get(seat.node).is_some();
-    let Some(next) = pending.next_set(current, &[], is_seated) else {
-        return Vec::new();
+    let standbys = answer.candidates.iter().filter(|row| row.is_standby);
+    let standbys = Standbys {
+        nodes: standbys.map(|row| row.node).collect(),
+        ..Standbys::default()
     };
 
+    // Assume the worst of any other candidate: one that still waits is probably not running.
+    let current = ValidatorSet(seats.collect());
+    let is_ready = |seat: &Validator| {
+        current.get(seat.node).is_some()
+            || standbys.nodes.contains(&seat.node) && !answer.absent.contains(&seat.node)
+    };
+    match standbys.next_set(&pending, &current, &[], TimeMs(0), is_ready) {
+        Some(next) => losses_of(&current, &next, &pending),
+        None => Vec::new(),
+    }
+}
+
+fn losses_of(current: &ValidatorSet, next: &ValidatorSet, pending: &PendingSeats) -> Vec<String> {
     let mut losses = Vec::new();
     for seat in &current.0 {
         if next.get(seat.node).is_none() && !pending.leaving.contains(&seat.node) {
@@ -83,7 +129,9 @@ mod tests {
             leaving: [NodeId(size.into())].into(),
             ..PendingSeats::default()
         };
-        losses_of(&ValidatorSet(seats.collect()), &pending).join(" ")
+        let current = ValidatorSet(seats.collect());
+        let next = pending.next_set(&current, &[], |_| true).unwrap();
+        losses_of(&current, &next, &pending).join(" ")
     }
 
     #[test]
