@@ -7,6 +7,7 @@
 pub(crate) mod checkpoint;
 mod founding;
 mod introduction;
+mod links;
 mod list;
 mod page_command;
 mod power;
@@ -22,6 +23,7 @@ use clap::{Args, Subcommand};
 use mesh30k_home::config::{NetworkDescription, NetworkFile, NetworkFileError};
 use mesh30k_ledger::features::governance::ParameterChange;
 use mesh30k_ledger::types::{ChainId, TimeMs};
+use mesh30k_publisher::mirrors;
 use mesh30k_publisher::proof::operators_proof;
 use mesh30k_runtime::clock::wall_ms;
 
@@ -94,8 +96,8 @@ pub(crate) enum Network {
         /// The network file.
         file: PathBuf,
     },
-    /// Create the next edition (version) of a network file, with a new trusted checkpoint; the
-    /// current operators must sign it.
+    /// Create the next edition (version) of a network file, with a new trusted checkpoint and the
+    /// current validators as contacts; the current operators must sign it.
     #[command(after_help = "Example: mesh30k network renew network.json --expires +30d")]
     Renew(Renew),
     /// Generate a static public status page for any web server.
@@ -127,7 +129,7 @@ pub(crate) struct Init {
 pub(crate) struct Renew {
     /// The network file.
     file: PathBuf,
-    /// Keep the file's trusted checkpoint and operators instead of querying a node.
+    /// Keep the file's trusted checkpoint, operators, contacts and links instead of querying a node.
     #[arg(long)]
     no_node: bool,
     /// Remove this person's nodes from the bootstrap list; can be repeated.
@@ -173,7 +175,7 @@ impl Network {
             Self::Add {
                 file,
                 introductions,
-            } => edit(&file, |network| {
+            } => edit(&file, |network, _| {
                 for path in &introductions {
                     let added = founding::add(network, &Introduction::read(path)?);
                     added.with_context(|| format!("cannot add {}", path.display()))?;
@@ -183,7 +185,9 @@ impl Network {
             Self::Sign { file, key, no_node } => sign(session, &file, &key, no_node),
             Self::Check { file, has, after } => check(&file, &has, after.as_deref(), now),
             Self::Show { file } => Ok(show::whole(&NetworkFile::read(&file)?)),
-            Self::Renew(renew) => edit(&renew.file, |network| renew.apply(session, network, now)),
+            Self::Renew(renew) => edit(&renew.file, |network, contacts| {
+                renew.apply(session, network, contacts, now)
+            }),
         }
     }
 }
@@ -209,6 +213,7 @@ impl Renew {
         &self,
         session: &Session,
         network: &mut NetworkDescription,
+        contacts: &mut Vec<String>,
         now: TimeMs,
     ) -> Result<()> {
         for name in &self.remove {
@@ -235,6 +240,16 @@ impl Renew {
                 &session.client()?,
                 &network.genesis,
             )?));
+
+            *contacts = mirrors::contacts(&session.client()?)?;
+            let is_link_given = self
+                .terms
+                .pages
+                .iter()
+                .any(|(name, _)| name == NetworkFile::JOIN_PAGE);
+            if !is_link_given {
+                links::repair(network, contacts);
+            }
         }
 
         self.terms.apply(network, now)
@@ -278,16 +293,20 @@ impl EditionArgs {
     }
 }
 
-/// Edits a network file and discards its signatures. If the file was fully signed, increments its
-/// edition number, because it may already be published.
-fn edit(path: &Path, change: impl FnOnce(&mut NetworkDescription) -> Result<()>) -> Result<Output> {
+/// Edits a network file and its contacts, and discards its signatures. If it was fully signed,
+/// increments its edition number, because it may already be published.
+fn edit(
+    path: &Path,
+    change: impl FnOnce(&mut NetworkDescription, &mut Vec<String>) -> Result<()>,
+) -> Result<Output> {
     let before = NetworkFile::read(path)?;
     let mut network = before.description().clone();
     if is_signed(&before)? {
         network.edition = network.edition.saturating_add(1);
     }
-    change(&mut network)?;
-    let file = NetworkFile::new(network)?;
+    let mut contacts = before.contacts().to_vec();
+    change(&mut network, &mut contacts)?;
+    let file = NetworkFile::new(network)?.with_contacts(contacts);
     replace(path, &file.to_json())?;
     Ok(show::progress(&file, path))
 }

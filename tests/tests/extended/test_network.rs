@@ -272,6 +272,14 @@ fn renew(founder: &Person, [first, second]: [&Person; 2]) {
         checked.contains("edition 3") && !unwrapped(&checked).contains(LABEL),
         "{checked}"
     );
+
+    let renewed = fs::read_to_string(file(second)).unwrap();
+    let renewed: Value = serde_json::from_str(&renewed).unwrap();
+    let contacts = renewed["contacts"].as_array().unwrap();
+    for seat in founder.client.validators().unwrap().validators {
+        let address = seat.addresses[0].as_str();
+        assert!(contacts.contains(&Value::from(address)), "{contacts:?}");
+    }
 }
 
 fn help_after_the_faucet_ran_out(founder: &Person, latecomer: &Person, node: Background) {

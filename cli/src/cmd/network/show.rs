@@ -86,7 +86,12 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
             vec![node.name.clone(), dialled.to_owned()]
         })
     });
-    out.table(&["bootstrap", "address"], &[], addresses.collect());
+    let contacts = file.contacts().iter().map(|address| {
+        let dialled = address.split("/p2p/").next().unwrap_or_default();
+        vec!["(contact)".to_owned(), dialled.to_owned()]
+    });
+    let rows = addresses.chain(contacts).collect();
+    out.table(&["bootstrap", "address"], &[], rows);
 
     out.line("");
     let parameters = genesis

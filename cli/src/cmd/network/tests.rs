@@ -682,6 +682,22 @@ fn contacts_extend_the_bootstrap_nodes_and_keep_the_signatures() {
 }
 
 #[test]
+fn status_link_moves_only_if_it_was_on_the_dead_server() {
+    let old = "http://old.example/network.json";
+    let new = "http://new.example/network.json";
+    for (status, expected) in [
+        ("http://old.example/", "http://new.example/"),
+        ("https://status.example/", "https://status.example/"),
+    ] {
+        let mut network = founded_alone("harbour-testnet");
+        network.pages.insert("status".to_owned(), status.to_owned());
+        links::relink(&mut network, old, new);
+        assert_eq!(network.pages["join"], new);
+        assert_eq!(network.pages["status"], expected);
+    }
+}
+
+#[test]
 fn validator_adopts_only_a_newer_edition_of_the_current_operators() {
     let network = founded_alone("harbour-testnet");
     let first = signed(network.clone(), &[20]);

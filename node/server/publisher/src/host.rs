@@ -11,7 +11,7 @@ use mesh30k_terminal::UsageError;
 /// Default port of the network file and the status page.
 pub const PUBLIC_PORT: u16 = 7480;
 /// The entry for the status page in the network file's pages.
-const STATUS_PAGE: &str = "status";
+pub const STATUS_PAGE: &str = "status";
 
 /// The public IP address or DNS name of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]

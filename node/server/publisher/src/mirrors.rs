@@ -42,7 +42,7 @@ pub(super) const fn public_port(p2p_port: u16) -> Option<u16> {
 }
 
 /// Returns the current validators' multiaddresses, except for malformed ones.
-pub(super) fn contacts(client: &ApiClient) -> Result<Vec<String>> {
+pub fn contacts(client: &ApiClient) -> Result<Vec<String>> {
     let addresses = client
         .validators()?
         .validators

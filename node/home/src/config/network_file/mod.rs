@@ -190,6 +190,11 @@ impl NetworkFile {
         addresses
     }
 
+    /// Returns the unsigned multiaddresses of the validators, as of the download or the renewal.
+    pub fn contacts(&self) -> &[String] {
+        &self.envelope.contacts
+    }
+
     /// Replaces the contacts, dropping any above the limit. The signatures stay valid.
     #[must_use]
     pub fn with_contacts(mut self, contacts: impl IntoIterator<Item = String>) -> Self {
