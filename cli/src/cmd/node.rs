@@ -148,9 +148,14 @@ pub(crate) enum Node {
         #[command(flatten)]
         place: NodePlace,
     },
-    /// Rotate a node's host and agent keys without a restart; its account key is unchanged.
-    #[command(after_help = "Example: mesh30k node rotate")]
+    /// Rotate a node's host and agent keys, or its validator key, without a restart.
+    #[command(after_help = "Examples:\n  \
+        mesh30k node rotate\n  \
+        mesh30k node rotate validator")]
     Rotate {
+        /// The keys to replace; the account key never changes.
+        #[arg(value_enum, default_value = "host")]
+        kind: rotate::Kind,
         #[command(flatten)]
         place: NodePlace,
     },
@@ -219,9 +224,9 @@ impl Node {
             Self::Identity { place } => {
                 identity(&layers(Some(&place.config_file()?), &[])?.finish()?)
             }
-            Self::Rotate { place } => {
+            Self::Rotate { kind, place } => {
                 let config = layers(Some(&place.config_file()?), &[])?.finish()?;
-                rotate::rotate(&config, &keys_of(&config)?)
+                kind.rotate(&config, &keys_of(&config)?)
             }
             Self::Backup { place, out } => backup::backup(session, &place.config_file()?, &out),
             Self::Restore {

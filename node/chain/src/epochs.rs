@@ -32,7 +32,7 @@ use super::peers::Peers;
 use super::reader::FinalBlockTip;
 use super::role::ValidatorSide;
 use super::start::{LedgerStartError, open_sign_log};
-use super::{database, halt, upgrade};
+use super::{database, halt, key_rotation, upgrade};
 use crate::recovery::fencing;
 use crate::recovery::member_recovery::{self, RecoveryOrder};
 use crate::sync::hub_sync::HubSync;
@@ -272,6 +272,14 @@ impl Epochs {
             self.ledger.role().set_validator(None);
             return Ok(EpochRole::Outdated(outdated));
         }
+
+        key_rotation::promote(
+            &self.ledger,
+            &start.validators,
+            &self.sign_log,
+            &mut self.key,
+        )
+        .unwrap_or_else(|error| super::stop_process(&error));
 
         let current = GroupId::global(start.epoch.0, start.round.0);
         supervise::spawn("old-epoch", delete_old_groups(Arc::clone(groups), current));

@@ -45,6 +45,7 @@ mod health;
 mod host_key;
 mod hub_service;
 mod kept_members;
+pub mod key_rotation;
 mod observer;
 pub mod offences;
 mod peers;

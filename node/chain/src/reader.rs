@@ -5,7 +5,7 @@ mod proofs;
 
 pub use proofs::StateProofError;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -85,6 +85,11 @@ impl LedgerReader {
 
     pub fn genesis(&self) -> &Genesis {
         &self.0.genesis
+    }
+
+    /// Returns the node's data directory.
+    pub(crate) fn dir(&self) -> &Path {
+        &self.0.dir
     }
 
     /// Returns the highest protocol version that this node supports.

@@ -27,6 +27,7 @@ use std::time::Duration;
 use mesh30k_chain_core::{
     AccountView, Fate, InFlight, MempoolError, NonceAllocator, transaction_span,
 };
+use mesh30k_ledger::features::escrow::{Attestation, TaskReport};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{Operation, RotateKey, SeatValidators, SignalReady, Transfer};
@@ -139,6 +140,16 @@ impl NodeWallet {
             &reader.context(),
             &self.account(),
             reader.tip().time,
+            &self.validator_secret(),
+        )
+    }
+
+    /// Attests, as the validator `me`, that a host's report is false.
+    pub fn attest(&self, me: NodeId, report: &TaskReport) -> Attestation {
+        Attestation::sign(
+            me,
+            report,
+            &self.0.reader.context(),
             &self.validator_secret(),
         )
     }

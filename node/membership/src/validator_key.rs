@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::{LedgerHandle, key_rotation};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
@@ -43,7 +43,12 @@ pub(crate) fn is_outdated(ledger: &LedgerHandle) -> Result<bool, StateError> {
 pub(crate) async fn publish(ledger: &LedgerHandle) {
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
+        // The other key on the ledger may be that of a rotation, which must not be undone.
         let is_outdated = is_outdated(ledger)
+            .and_then(|was_outdated| {
+                key_rotation::adopt(ledger)?;
+                Ok(was_outdated && is_outdated(ledger)?)
+            })
             .inspect_err(|error| tracing::warn!(rate_limited = true, %error, "cannot read this node's validator key"));
         // A fenced node still has its old key.
         if is_outdated != Ok(true) || ledger.reader().store().fence() != Ok(None) {

@@ -72,12 +72,7 @@ impl Verifier {
         if !self.has_other_result(sender, report, job, ticket).await? {
             return Err(Failure::declined("the receipt is correct"));
         }
-        Ok(Attestation::sign(
-            services.me(),
-            report,
-            &services.ledger.reader().context(),
-            &services.identity.validator(),
-        ))
+        Ok(services.ledger.wallet().attest(services.me(), report))
     }
 
     /// Runs a report's job, and returns whether the result differs.

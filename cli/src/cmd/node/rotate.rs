@@ -1,13 +1,17 @@
-//! `mesh30k node rotate`: rotates a node's host key and the keys of its agents.
+//! `mesh30k node rotate`: rotates a node's host key and the keys of its agents, or its validator
+//! key.
 //!
-//! This command only generates the keys. The node submits them to the ledger, so the command can be
-//! interrupted safely.
+//! This command only generates host and agent keys. The node submits them to the ledger, so the
+//! command can be interrupted safely.
+
+mod validator;
 
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use clap::ValueEnum;
 use mesh30k_api::status::{Duty, DutyRow, DutyState, Status};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_home::config::Config;
@@ -31,7 +35,31 @@ struct Rotated {
     is_in_force: bool,
 }
 
-pub(super) fn rotate(config: &Config, keys: &Path) -> Result<Output> {
+/// The keys that a rotation replaces.
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Kind {
+    /// The host key and the agents' keys.
+    Host,
+    /// The key that signs votes; the node keeps voting.
+    Validator,
+}
+
+impl Kind {
+    pub(super) fn rotate(self, config: &Config, keys: &Path) -> Result<Output> {
+        match self {
+            Self::Host => rotate_host(config, keys),
+            Self::Validator => {
+                let identity = NodeIdentity::load(keys)?;
+                let stopped = "the node is not running; start it, and run this command again";
+                let node = LocalNode::find(config, &identity)?
+                    .ok_or_else(|| RefusedError(stopped.into()))?;
+                validator::rotate(&node.0, &identity, keys)
+            }
+        }
+    }
+}
+
+fn rotate_host(config: &Config, keys: &Path) -> Result<Output> {
     let identity = NodeIdentity::load(keys)?;
     let node = LocalNode::find(config, &identity)?;
     let newest = identity.host_keys().newest();

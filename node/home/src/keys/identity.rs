@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_p2p::Keypair;
-use mesh30k_platform::files::Access;
+use mesh30k_platform::files::{Access, if_present};
 use mesh30k_text::CommandLine;
 use zeroize::Zeroizing;
 
@@ -71,6 +71,8 @@ pub struct NodeIdentity {
 pub const ACCOUNT_KEY_FILE: &str = "account.key";
 /// File name of the validator key, which signs votes.
 pub const VALIDATOR_KEY_FILE: &str = "validator.key";
+/// File name of the key that replaces the validator key once the ledger has given it the seat.
+const NEXT_VALIDATOR_KEY_FILE: &str = "validator-next.key";
 const TRANSPORT_KEY_FILE: &str = "transport.key";
 
 impl NodeIdentity {
@@ -228,17 +230,57 @@ pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
     Ok(SecretKey::from_seed(*read_seed(path)?))
 }
 
-/// Replaces the validator key in `dir`, and returns the new one.
+/// Replaces the validator key in `dir`, and returns the new one. Ends any rotation, because a
+/// restored node may have voted with that rotation's key too.
 pub fn renew_validator_key(dir: &Path) -> Result<SecretKey, IdentityError> {
+    remove_next_validator_key(dir)?;
+    replace_validator_key(dir, &new_seed_text()?)?;
+    Ok(SecretKey::from_seed(*read_seed(
+        &dir.join(VALIDATOR_KEY_FILE),
+    )?))
+}
+
+/// Returns the new key of an unfinished rotation of the validator key in `dir`.
+pub fn next_validator_key(dir: &Path) -> Result<Option<SecretKey>, IdentityError> {
+    match read_seed(&dir.join(NEXT_VALIDATOR_KEY_FILE)) {
+        Err(IdentityError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
+        seed => Ok(Some(SecretKey::from_seed(*seed?))),
+    }
+}
+
+/// Starts a rotation of the validator key in `dir`, unless one is unfinished. Returns its new key.
+pub fn create_next_validator_key(dir: &Path) -> Result<SecretKey, IdentityError> {
+    let path = dir.join(NEXT_VALIDATOR_KEY_FILE);
+    create_if_missing(&path)?;
+    Ok(SecretKey::from_seed(*read_seed(&path)?))
+}
+
+/// Finishes a rotation: its new key replaces the validator key in `dir`. Repeat it after a crash.
+pub fn promote_next_validator_key(dir: &Path) -> Result<(), IdentityError> {
+    let seed = read_seed(&dir.join(NEXT_VALIDATOR_KEY_FILE))?;
+    // A rename would not update the spare copies.
+    replace_validator_key(dir, &Zeroizing::new(hex::encode(&seed[..])))?;
+    remove_next_validator_key(dir)
+}
+
+fn replace_validator_key(dir: &Path, text: &str) -> Result<(), IdentityError> {
     let path = dir.join(VALIDATOR_KEY_FILE);
-    let written =
-        mesh30k_platform::files::replace(&path, new_seed_text()?.as_bytes(), Access::Owner);
+    let written = mesh30k_platform::files::replace(&path, text.as_bytes(), Access::Owner);
     written.map_err(|source| IdentityError::Io {
-        path: path.clone(),
+        path,
         action: "replacing",
         source,
-    })?;
-    Ok(SecretKey::from_seed(*read_seed(&path)?))
+    })
+}
+
+fn remove_next_validator_key(dir: &Path) -> Result<(), IdentityError> {
+    let path = dir.join(NEXT_VALIDATOR_KEY_FILE);
+    let removed = if_present(mesh30k_platform::files::remove(&path));
+    removed.map(drop).map_err(|source| IdentityError::Io {
+        path,
+        action: "deleting",
+        source,
+    })
 }
 
 fn create_if_missing(path: &Path) -> Result<(), IdentityError> {
@@ -310,6 +352,30 @@ mod tests {
             matches!(read(ACCOUNT_KEY_FILE), Err(IdentityError::Io { .. })),
             "none is made"
         );
+    }
+
+    #[test]
+    fn next_validator_key_waits_for_its_promotion_and_does_not_outlive_a_restore() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = folder.path();
+        let current = || {
+            NodeIdentity::load_or_create(dir)
+                .unwrap()
+                .validator()
+                .public()
+        };
+        let old = current();
+        let next = create_next_validator_key(dir).unwrap().public();
+        assert_eq!(create_next_validator_key(dir).unwrap().public(), next);
+        assert_eq!(current(), old);
+
+        promote_next_validator_key(dir).unwrap();
+        assert_eq!(current(), next);
+        assert!(next_validator_key(dir).unwrap().is_none());
+
+        let abandoned = create_next_validator_key(dir).unwrap().public();
+        assert_ne!(renew_validator_key(dir).unwrap().public(), abandoned);
+        assert!(next_validator_key(dir).unwrap().is_none());
     }
 
     #[test]

@@ -170,3 +170,25 @@ fn host_key_rotation_loses_no_pending_work() {
     host.is_heard(&mesh, true);
     paid_cat(&mesh.wallet("alice", 1), &[mesh.id(host.number)], b"hello").unwrap();
 }
+
+#[test]
+#[ignore = "waits for a readiness check to time out; `private::failover` covers the change of keys: \
+    make soak ARGS=validator_key_rotation"]
+fn validator_key_rotation_keeps_a_bare_quorum() {
+    let home = tempfile::tempdir().unwrap();
+    let mut mesh = TestMesh::start(3, 3, 12);
+    let shell = Shell::of(home.path(), &mesh);
+    let host = Host::of(&mesh, 1);
+    let old = host.identity(&shell)["validator_key"].clone();
+    mesh.kill(3);
+
+    let rotate = ["node", "rotate", "validator", "--config", &host.config];
+    let new = json(&shell, &rotate)["validator_key"].clone();
+    assert_ne!(new, old);
+    assert_eq!(host.identity(&shell)["validator_key"], new);
+
+    // The payment needs a vote with the new key.
+    json(&shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
+    assert_eq!(mesh.api(1).validators().unwrap().validators.len(), 3);
+    assert_eq!(shell.run(&rotate).code, Some(4), "only once a day");
+}

@@ -41,6 +41,28 @@ fn kill_each(members: &mut [Member; 3]) -> [Duration; 3] {
 }
 
 #[test]
+fn only_validator_rotates_its_key_and_goes_on_after_a_restart() {
+    let mut ana = Member::init("ana");
+    let old = ana.validator_key();
+    ana.shell.run_ok("node rotate validator");
+    let new = ana.validator_key();
+    assert_ne!(new, old);
+
+    ana.node = None;
+    ana.resume();
+    ana.wait_ready();
+    let height = ana.api().status().unwrap().final_height;
+    wait_until("the ledger advances", OUTCOME_TIMEOUT, || {
+        match ana.api().status().unwrap().final_height {
+            current if current > height => Ok(()),
+            current => Err(format!("height {current}")),
+        }
+    });
+    let seats = ana.api().validators().unwrap().validators;
+    assert_eq!(seats[0].validator_key.to_string(), new);
+}
+
+#[test]
 fn two_of_three_can_restart_without_the_founder() {
     let mut members = three_members();
     members[0].wait_members("nobody must stay", |members| {

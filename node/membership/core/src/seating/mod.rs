@@ -110,6 +110,8 @@ impl SeatPlanner {
         let must_change = self
             .validators()
             .any(|(member, _)| member.is_leaving || (current.len() == 1 && !member.is_operator))
+            // The only validator has rotated its key.
+            || current.is_empty()
             || (has_three && is_short)
             || (must_shrink && self.is_dependable(now, best))
             || self.has_better_spare(now);

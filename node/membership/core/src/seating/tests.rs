@@ -239,3 +239,15 @@ fn free_seats_go_to_operators_first() {
     mesh.members[2].is_operator = false;
     assert_eq!(mesh.run(SEATED_MS), [0, 3, 4]);
 }
+
+#[test]
+fn only_validator_is_seated_again_with_its_new_key() {
+    let mut members = Mesh::of("r").members;
+    let mut planner = SeatPlanner::default();
+    planner.observe(TimeMs(0), &members);
+    assert_eq!(planner.plan(TimeMs(SEATED_MS)), None);
+
+    members[0].is_validator = false;
+    planner.observe(TimeMs(SEATED_MS), &members);
+    assert_eq!(planner.plan(TimeMs(SEATED_MS)), Some(vec![NodeId(0)]));
+}
