@@ -24,6 +24,7 @@ mod exit;
 mod failover;
 mod files;
 mod help;
+mod hidden_input;
 mod joined;
 mod machine;
 mod member_names;

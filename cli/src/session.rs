@@ -37,6 +37,7 @@ pub(crate) use self::saved_token::SavedToken;
 pub(crate) use self::write_mode::{WithMode, WriteMode};
 use crate::exit::{RefusedError, UsageError};
 use crate::failover;
+use crate::hidden_input;
 use crate::joined::JoinedNode;
 use crate::networks::{self, KnownNode};
 use crate::node_dir::NodeDir;
@@ -305,19 +306,12 @@ impl Session {
         }
     }
 
-    /// Like [`Self::passphrase`], but prompts twice, because a typing error would make a new key
-    /// unusable.
+    /// Like [`Self::passphrase`], but prompts twice.
     pub(crate) fn new_passphrase(&self, prompt: &str) -> Result<Passphrase> {
-        if let Some(given) = self.given_passphrase()? {
-            return Ok(given);
+        match self.given_passphrase()? {
+            Some(given) => Ok(given),
+            None => ask_new_passphrase(prompt),
         }
-        let first = read_hidden(prompt)?;
-        let second = read_hidden("Repeat the passphrase: ")?;
-        ensure!(
-            first == second,
-            UsageError("the passphrases differ, so no key was created; try again".into())
-        );
-        Ok(Passphrase::new(first)?)
     }
 
     fn given_passphrase(&self) -> Result<Option<Passphrase>> {
@@ -671,30 +665,28 @@ fn unknown(text: &str, expected: &str) -> UsageError {
     ))
 }
 
-/// Reads a line from the terminal with echo disabled.
+/// Reads a passphrase from the terminal with echo disabled.
 fn read_hidden(prompt: &str) -> Result<String> {
-    use rustix::termios::{LocalModes, OptionalActions, isatty, tcgetattr, tcsetattr};
-    let terminal = std::io::stdin();
-    if !isatty(&terminal) {
-        return Err(UsageError(format!(
+    ensure!(
+        hidden_input::is_available(),
+        UsageError(format!(
             "a passphrase is needed: set {PASSPHRASE_VARIABLE}, use --passphrase-file, or run in a \
              terminal"
         ))
-        .into());
-    }
+    );
+    let line = hidden_input::read(prompt, |_| true)?;
+    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+}
 
-    mesh30k_terminal::prompt(prompt);
-    let shown = tcgetattr(&terminal).context("reading the terminal's settings")?;
-    let mut hidden = shown.clone();
-    hidden.local_modes.remove(LocalModes::ECHO);
-    tcsetattr(&terminal, OptionalActions::Flush, &hidden).context("disabling terminal echo")?;
-
-    let mut text = String::new();
-    let read = terminal.read_line(&mut text);
-    tcsetattr(&terminal, OptionalActions::Flush, &shown).context("restoring the terminal")?;
-    note("");
-    read.context("reading the passphrase")?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+/// Prompts for a new passphrase twice, because a typing error would make the key unusable.
+pub(crate) fn ask_new_passphrase(prompt: &str) -> Result<Passphrase> {
+    let first = read_hidden(prompt)?;
+    let second = read_hidden("Repeat the passphrase: ")?;
+    ensure!(
+        first == second,
+        UsageError("the passphrases differ, so nothing was changed; try again".into())
+    );
+    Ok(Passphrase::new(first)?)
 }
 
 #[cfg(test)]

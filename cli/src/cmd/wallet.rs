@@ -79,7 +79,7 @@ pub(crate) enum Wallet {
     },
     /// Get free FTNS for your first tasks, once a day.
     Faucet(faucet::Faucet),
-    /// Create, list and rotate signing keys.
+    /// Create, back up, rotate and remove signing keys.
     #[command(subcommand)]
     Key(key::Key),
     /// Manage stake and slashing.

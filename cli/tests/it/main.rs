@@ -4,6 +4,7 @@
 mod answers;
 mod event;
 mod fake_node;
+mod keys;
 mod local_network;
 mod output;
 mod reference;

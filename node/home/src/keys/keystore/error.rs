@@ -59,8 +59,13 @@ pub enum KeystoreError {
     /// The directory contains too many key files.
     #[error("{dir} contains more than {limit} key files")]
     TooMany { dir: PathBuf, limit: usize },
-    /// Another process is rotating a key in this keystore.
-    #[error("another process is rotating a key in {dir}; wait for it to finish and try again")]
+    /// The key has a pending replacement.
+    #[error(
+        "the rotation of key {name} is unfinished; run `mesh30k wallet key rotate {name}` first"
+    )]
+    Rotating { name: String },
+    /// Another process is changing a key in this keystore.
+    #[error("another process is changing a key in {dir}; wait for it to finish and try again")]
     Busy { dir: PathBuf },
     /// A file system operation failed.
     #[error("{action} {path} failed")]

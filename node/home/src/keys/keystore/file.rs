@@ -131,6 +131,11 @@ impl KeyFile {
             .unwrap_or_else(|| KeyPolicy::single(PublicKey(self.public)).account())
     }
 
+    /// Returns the account if the file names one.
+    pub(super) fn stored_account(&self) -> Option<AccountId> {
+        self.account
+    }
+
     fn cipher(&self, passphrase: &Passphrase) -> Result<ChaCha20Poly1305, Defect> {
         let key = self.kdf.derive(passphrase.as_bytes(), &self.salt)?;
         Ok(ChaCha20Poly1305::new(Key::from_slice(&key[..])))

@@ -8,7 +8,7 @@
 //!    an archive name. It then renames the new file to the original name.
 //!
 //! Every step is idempotent: an existing pending key is reused, and an existing archive link is
-//! kept. Key files are never removed, because an old key may still control its account on another
+//! kept. A rotation removes no key, because an old key may still control its account on another
 //! network.
 
 use std::fs::{self, File};
@@ -144,7 +144,7 @@ impl Keystore {
         Ok(old_name)
     }
 
-    fn next_path(&self, name: &KeyName) -> PathBuf {
+    pub(super) fn next_path(&self, name: &KeyName) -> PathBuf {
         self.dir().join(format!("{name}.{NEXT_SUFFIX}"))
     }
 }

@@ -152,10 +152,10 @@ impl Keystore {
     ) -> Result<Unlocked, KeystoreError> {
         let mut seed = Zeroizing::new([0_u8; 32]);
         random(&mut seed[..])?;
-        self.import(name, &seed, passphrase, kdf)
+        self.import(name, &seed, None, passphrase, kdf)
     }
 
-    /// Stores an existing secret seed under a new name.
+    /// Stores an existing secret seed under a new name. Pass `account` for a rotated key.
     ///
     /// # Errors
     /// Same as [`Self::create`].
@@ -163,6 +163,7 @@ impl Keystore {
         &self,
         name: &KeyName,
         seed: &[u8; 32],
+        account: Option<AccountId>,
         passphrase: &Passphrase,
         kdf: Kdf,
     ) -> Result<Unlocked, KeystoreError> {
@@ -175,7 +176,7 @@ impl Keystore {
         }
         let mut entropy = [0_u8; 28];
         random(&mut entropy)?;
-        let file = KeyFile::seal(seed, passphrase, kdf, &entropy, None)
+        let file = KeyFile::seal(seed, passphrase, kdf, &entropy, account)
             .map_err(|defect| defect.in_file(&path))?;
         self.write(name, &path, &file)?;
         Ok(Unlocked::new(name, &file, Zeroizing::new(*seed)))
@@ -334,12 +335,7 @@ impl Keystore {
             .create(&self.dir)
             .map_err(io)?;
 
-        let mut text =
-            serde_json::to_string_pretty(file).map_err(|error| KeystoreError::Damaged {
-                path: path.to_owned(),
-                reason: error.to_string(),
-            })?;
-        text.push('\n');
+        let text = text_of(path, file)?;
         mesh30k_platform::files::create(path, text.as_bytes(), Access::Owner).map_err(|source| {
             match source.kind() {
                 ErrorKind::AlreadyExists => KeystoreError::Exists {
@@ -431,6 +427,15 @@ impl Keystore {
             nearest,
         }
     }
+}
+
+/// Returns the content of the file at `path`.
+pub(super) fn text_of(path: &Path, file: &impl Serialize) -> Result<String, KeystoreError> {
+    let text = serde_json::to_string_pretty(file).map_err(|error| KeystoreError::Damaged {
+        path: path.to_owned(),
+        reason: error.to_string(),
+    })?;
+    Ok(text + "\n")
 }
 
 pub(super) fn random(bytes: &mut [u8]) -> Result<(), KeystoreError> {

@@ -240,7 +240,13 @@ fn excessive_kdf_memory_is_rejected() {
 fn standard_kdf_parameters_are_recorded() {
     let (_dir, store) = keystore();
     store
-        .import(&name("alice"), &[7; 32], &phrase("one"), Kdf::standard())
+        .import(
+            &name("alice"),
+            &[7; 32],
+            None,
+            &phrase("one"),
+            Kdf::standard(),
+        )
         .unwrap();
     let text = fs::read_to_string(store.show(&name("alice")).unwrap().path).unwrap();
     let json: serde_json::Value = serde_json::from_str(&text).unwrap();

@@ -201,3 +201,40 @@ fn tampering_with_account_field_is_detected() {
         ));
     }
 }
+
+#[test]
+fn rotated_key_keeps_its_account_in_a_phrase_and_under_a_new_passphrase() {
+    let (_dir, store) = keystore();
+    let alice = name("alice");
+    let lock = store.lock_rotation().unwrap();
+    let first = store.unlock(&alice, &phrase()).unwrap();
+    assert_eq!(RecoveryPhrase::of(&first).unwrap().account(), None);
+
+    let new = Passphrase::new("battery staple").unwrap();
+    store.next(&lock, &alice, &phrase()).unwrap();
+    let refused = store.change_passphrase(&lock, &first, &new, Kdf::local_testnet());
+    assert!(matches!(refused, Err(KeystoreError::Rotating { .. })));
+
+    store.promote_next(&lock, &alice).unwrap();
+    let second = store.unlock(&alice, &phrase()).unwrap();
+    store
+        .change_passphrase(&lock, &second, &new, Kdf::local_testnet())
+        .unwrap();
+    assert!(store.unlock(&alice, &phrase()).is_err());
+
+    let text = RecoveryPhrase::of(&store.unlock(&alice, &new).unwrap())
+        .unwrap()
+        .to_text();
+    let read = RecoveryPhrase::parse(&text).unwrap();
+    assert_eq!(*read.seed(), *second.seed());
+    assert_eq!(read.account(), Some(first.account()));
+}
+
+#[test]
+fn removal_leaves_no_pending_key() {
+    let (_dir, store) = keystore();
+    let lock = store.lock_rotation().unwrap();
+    store.next(&lock, &name("alice"), &phrase()).unwrap();
+    store.remove(&lock, &name("alice")).unwrap();
+    assert!(files(&store).is_empty());
+}
