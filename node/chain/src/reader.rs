@@ -130,7 +130,7 @@ impl LedgerReader {
 
     /// Returns the height above which this process has published every block. Snapshot sync skips
     /// blocks and raises it.
-    pub(crate) fn complete_above(&self) -> Height {
+    pub fn complete_above(&self) -> Height {
         Height(self.0.complete_above.load(Ordering::Acquire))
     }
 

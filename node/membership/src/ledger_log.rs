@@ -1,145 +1,132 @@
-//! Writes changes of the members and the validators to the event log.
+//! Follows the final blocks, and writes their changes of governance to the event log.
+//!
+//! Proposals and votes come from the blocks themselves, in `blocks`. The members, validators,
+//! roles, operators and parameters can change without a transaction, so `snapshot` compares two
+//! states. Freezes are logged where they are enforced, because they need no block.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+mod blocks;
+mod snapshot;
 
-use mesh30k_api::event_log::ChangeKind;
-use mesh30k_chain::LedgerReader;
+use std::sync::Arc;
+
+use mesh30k_chain::{LedgerReader, StoredBlock};
+use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::query;
-use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{MemberName, NodeId};
-use mesh30k_runtime::shared_tick;
-use mesh30k_runtime::supervise::spawn_restarted;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{Height, TimeMs};
+use mesh30k_runtime::supervise::{spawn_blocking, spawn_restarted};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::event_log::EventLog;
+use self::blocks::Event;
+use self::snapshot::Snapshot;
+use crate::event_log::{Entry, EventLog};
 
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-struct Participants {
-    /// Empty on a public network.
-    members: BTreeMap<NodeId, MemberName>,
-    validators: BTreeSet<NodeId>,
+struct Follower {
+    ledger: LedgerReader,
+    log: EventLog,
+    stop: CancellationToken,
+    /// The last block whose entries are in the log.
+    height: Height,
+    previous: Option<Snapshot>,
 }
 
-/// Follows the ledger until `stop` is cancelled.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Block(#[from] StoreError),
+    #[error(transparent)]
+    State(#[from] StateError),
+}
+
+/// Follows the ledger until `stop` is cancelled. Begins with the blocks that the node has
+/// downloaded since it started, so that the log has the proposals from while it was down.
 pub fn start(ledger: &LedgerReader, log: &EventLog, stop: &CancellationToken) {
+    let follower = Arc::new(Mutex::new(Follower {
+        ledger: ledger.clone(),
+        log: log.clone(),
+        stop: stop.clone(),
+        height: ledger.complete_above(),
+        previous: None,
+    }));
     spawn_restarted(
         "ledger-log",
-        (ledger.clone(), log.clone(), stop.clone()),
-        |(ledger, log, stop)| {
+        (ledger.clone(), follower, stop.clone()),
+        |(ledger, follower, stop)| {
             Box::pin(async move {
-                stop.run_until_cancelled(follow(ledger, log)).await;
+                stop.run_until_cancelled(follow(ledger, follower)).await;
             })
         },
     );
 }
 
-async fn follow(ledger: &LedgerReader, log: &EventLog) {
-    let mut previous: Option<Participants> = None;
+async fn follow(ledger: &LedgerReader, follower: &Arc<Mutex<Follower>>) {
+    let mut finals = ledger.finals();
     loop {
-        match ledger.read(Participants::read) {
-            Ok(new) => {
-                new.log_changes(previous.as_ref().unwrap_or(&new), log);
-                previous = Some(new);
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot read the members and validators from the ledger")
-            }
+        let follower = Arc::clone(follower);
+        let logged = spawn_blocking("ledger-log-read", move || follower.lock().catch_up()).await;
+        if let Ok(Err(error)) = logged {
+            tracing::warn!(%error, "cannot read the ledger for the event log");
         }
-        shared_tick::sleep(POLL_INTERVAL).await;
-    }
-}
-
-impl Participants {
-    fn read(state: &dyn StateRead) -> Result<Self, StateError> {
-        Ok(Self {
-            members: query::members(state)?
-                .into_iter()
-                .map(|member| (member.node, member.name))
-                .collect(),
-            validators: query::validator_set(state)?
-                .0
-                .iter()
-                .map(|validator| validator.node)
-                .collect(),
-        })
-    }
-
-    fn log_changes(&self, old: &Self, log: &EventLog) {
-        let record = |kind, node: &NodeId, state: &str, what: &str| {
-            let name = self.members.get(node).or_else(|| old.members.get(node));
-            let name = match name {
-                Some(name) => name.to_string(),
-                None => format!("node {node}"),
-            };
-            log.info(
-                kind,
-                format!("node:{node}"),
-                state,
-                format!("{name} {what}"),
-            );
-        };
-
-        for node in self
-            .members
-            .keys()
-            .filter(|node| !old.members.contains_key(node))
-        {
-            record(ChangeKind::Member, node, "joined", "joined the mesh");
-        }
-        for node in self.validators.difference(&old.validators) {
-            record(ChangeKind::Validator, node, "seated", "is now a validator");
-        }
-        for node in old.validators.difference(&self.validators) {
-            record(
-                ChangeKind::Validator,
-                node,
-                "unseated",
-                "is no longer a validator",
-            );
-        }
-        for node in old
-            .members
-            .keys()
-            .filter(|node| !self.members.contains_key(node))
-        {
-            record(ChangeKind::Member, node, "removed", "is no longer a member");
+        if finals.changed().await.is_err() {
+            return;
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use mesh30k_runtime::telemetry::Metrics;
+impl Follower {
+    /// Logs everything up to the last final block. After an error, the next call continues at the
+    /// same block.
+    fn catch_up(&mut self) -> Result<(), ReadError> {
+        let snapshot = self.ledger.read(Snapshot::read)?;
 
-    use super::*;
+        while self.height < snapshot.height {
+            if self.stop.is_cancelled() {
+                return Ok(());
+            }
 
-    #[test]
-    fn logs_each_change_once() {
-        let alone = |node, name: &str| Participants {
-            members: [(NodeId(node), name.parse().unwrap())].into(),
-            validators: [NodeId(node)].into(),
-        };
-        let log = EventLog::new(Metrics::new().unwrap());
-        let old = alone(1, "ana");
-        let new = alone(2, "ben");
-        old.log_changes(&old, &log);
-        new.log_changes(&old, &log);
-        let reasons: Vec<String> = log
-            .newest(9)
-            .into_iter()
-            .rev()
-            .map(|change| change.reason)
-            .collect();
-        assert_eq!(
-            reasons,
-            [
-                "ben joined the mesh",
-                "ben is now a validator",
-                "ana is no longer a validator",
-                "ana is no longer a member"
-            ]
-        );
+            let height = self.height.next();
+            if let Some(stored) = self.ledger.store().block(height)? {
+                let entries = self.entries_of(&stored, &snapshot)?;
+                self.record(stored.block.header.time, &entries);
+                self.height = height;
+            } else {
+                // The node has installed a snapshot of the state, or has pruned the block.
+                let last_missing = self.ledger.store().complete_from()?.0.saturating_sub(1);
+                self.height = Height(last_missing).clamp(height, snapshot.height);
+                self.record(snapshot.time, &[blocks::missing(height, self.height)]);
+            }
+        }
+
+        if let Some(previous) = &self.previous {
+            self.record(snapshot.time, &snapshot.changes_since(previous));
+        }
+        self.height = snapshot.height;
+        self.previous = Some(snapshot);
+        Ok(())
+    }
+
+    fn entries_of(
+        &self,
+        stored: &StoredBlock,
+        snapshot: &Snapshot,
+    ) -> Result<Vec<Entry>, StateError> {
+        let mut entries = Vec::new();
+        for event in blocks::events(stored, snapshot) {
+            match event {
+                Event::Entry(entry) => entries.push(entry),
+                Event::Status(id, status) => {
+                    let proposal = self.ledger.read(|state| query::proposal(state, id))?;
+                    entries.extend(proposal.map(|it| blocks::status_entry(&it, status)));
+                }
+            }
+        }
+        Ok(entries)
+    }
+
+    fn record(&self, at: TimeMs, entries: &[Entry]) {
+        for entry in entries {
+            self.log.record(at, entry);
+        }
     }
 }

@@ -480,6 +480,9 @@ routes! {
         with transactions::HexBody => health::HealthReport;
     /// List state changes and their reasons, newest first
     EVENT_LOG: GET "/v1/event-log", ReadMesh => Vec<event_log::Change>;
+    /// Wait for the next state changes
+    EVENT_LOG_NEXT: GET "/v1/event-log/next", ReadMesh,
+        query event_log::NextChanges => event_log::EventLogPage;
     /// Preview the repairs for a part of the mesh (dry run)
     PREVIEW_HEAL: GET "/v1/heal/{scope}", ReadMesh, at Scope => heal::HealReport;
     /// Repair a part of the mesh with a signed operator command

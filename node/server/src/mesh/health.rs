@@ -2,15 +2,16 @@
 
 use axum::Json;
 use axum::extract::State;
-use mesh30k_api::event_log::Change;
+use mesh30k_api::event_log::{Change, Cursor, EventLogPage, NextChanges};
 use mesh30k_api::health::HealthReport;
 use mesh30k_api::routes;
 use mesh30k_api::transactions::HexBody;
+use mesh30k_api::wait::Wait;
 use mesh30k_ledger::codec::decode;
 use mesh30k_membership::health::ApplyBreakerError;
 use mesh30k_types::command::MAX_SIGNED_COMMAND_BYTES;
 
-use crate::http::extract::{Body, unhex};
+use crate::http::extract::{Body, Params, unhex};
 use crate::http::problem::{ApiError, sentence};
 use crate::routes::Routes;
 use crate::state::ApiState;
@@ -24,6 +25,7 @@ pub(crate) fn routes() -> Routes {
         .route(routes::HEALTH, show)
         .route(routes::COMMAND_BREAKER, order)
         .route(routes::EVENT_LOG, event_log)
+        .route(routes::EVENT_LOG_NEXT, next_changes)
 }
 
 pub(crate) fn brief(state: &ApiState) -> HealthReport {
@@ -65,4 +67,17 @@ async fn order(
 
 async fn event_log(State(state): State<ApiState>) -> Result<Json<Vec<Change>>, ApiError> {
     Ok(Json(state.member()?.mesh.journal().newest(usize::MAX)))
+}
+
+async fn next_changes(
+    State(state): State<ApiState>,
+    Params(NextChanges {
+        run,
+        after,
+        wait_ms,
+    }): Params<NextChanges>,
+) -> Result<Json<EventLogPage>, ApiError> {
+    let log = state.member()?.mesh.journal().clone();
+    let wait = Wait { wait_ms }.duration();
+    Ok(Json(log.next_page(Cursor { run, after }, wait).await))
 }
