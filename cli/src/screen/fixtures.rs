@@ -24,6 +24,7 @@ pub(crate) fn active_proposal() -> ProposalRow {
     ProposalRow {
         proposal: 7,
         status: ProposalStatus::Active,
+        state: "open".into(),
         title: "pay bob".into(),
         proposer: Some(ALICE),
         track: Track::Ordinary,

@@ -42,6 +42,23 @@ pub const fn status_word(status: ProposalStatus) -> &'static str {
     }
 }
 
+/// Returns the status for which [`status_word`] returns `word`.
+pub fn status_of_word(word: &str) -> Option<ProposalStatus> {
+    [
+        ProposalStatus::Active,
+        ProposalStatus::Queued,
+        ProposalStatus::Canary,
+        ProposalStatus::Executed,
+        ProposalStatus::Defeated,
+        ProposalStatus::Withdrawn,
+        ProposalStatus::Canceled,
+        ProposalStatus::Failed,
+        ProposalStatus::RolledBack,
+    ]
+    .into_iter()
+    .find(|status| status_word(*status) == word)
+}
+
 /// Formats accounts as the value of a `voters` parameter.
 pub fn voter_list(accounts: &[AccountId]) -> String {
     accounts
@@ -94,6 +111,9 @@ pub struct ProposalRow {
     /// Proposal number.
     pub proposal: u64,
     pub status: ProposalStatus,
+    /// The status in the words of the CLI, the dashboard and the event log, such as `in effect`.
+    #[serde(default)]
+    pub state: String,
     /// One-line title.
     pub title: String,
     /// The account that opened the proposal. Absent for an election that the ledger opened.
@@ -223,6 +243,10 @@ pub struct BallotRow {
     /// The account's own voting power, without delegated power or bonus. Absent once voting has
     /// ended.
     pub power: Option<u64>,
+    /// Once voting has ended, the account's own power when it last voted. Tokens that it spent
+    /// before the count did not count. Absent if the node does not find the vote's block.
+    #[serde(default)]
+    pub power_at_vote: Option<u64>,
     /// Bonus on the account's own power, in ppm. It does not apply on the constitutional track.
     pub bonus_ppm: u64,
     /// The voter's explanation. It may be empty.

@@ -189,7 +189,7 @@ pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice])
     }
 
     votes.retain(|vote| choices.is_empty() || choices.contains(&vote.choice));
-    votes.sort_by_key(|vote| Reverse(vote.power));
+    votes.sort_by_key(|vote| Reverse(vote.power.or(vote.power_at_vote)));
 
     let mut out = Output::new(&votes);
     let row = client.proposal(proposal)?.row;
@@ -214,7 +214,8 @@ pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice])
         out.table(&["vote", "member", "reason"], &[], rows.collect());
     } else {
         let rows = votes.map(|(choice, name, vote)| {
-            vec![choice, or_dash(vote.power.map(ftns)), name, vote.reason]
+            let power = vote.power.or(vote.power_at_vote);
+            vec![choice, or_dash(power.map(ftns)), name, vote.reason]
         });
         out.table(
             &["vote", "own FTNS", "account", "reason"],

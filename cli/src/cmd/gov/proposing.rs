@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use mesh30k_api::proposals::{ProposalEffects, ProposalSimulation, threshold};
+use mesh30k_api::proposals::{ProposalEffects, ProposalSimulation, status_word, threshold};
 use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_ledger::features::governance::{
@@ -323,7 +323,8 @@ pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<Output> 
                 ProposalStatus::Active | ProposalStatus::Queued | ProposalStatus::Canary
             ) {
                 note(format_args!(
-                    "Proposal {id} is {status}. This simulates proposing the same change again."
+                    "Proposal {id} is {}. This simulates proposing the same change again.",
+                    status_word(status)
                 ));
             }
             detail.kind
@@ -368,7 +369,8 @@ pub(super) fn revert(
                 format!("proposal {proposal} replaced no value that a vote can restore")
             }
             status => format!(
-                "proposal {proposal} is {status}; only an executed proposal can be reverted"
+                "proposal {proposal} is {}; only a proposal in effect can be reverted",
+                status_word(status)
             ),
         })
     })?;

@@ -3,10 +3,12 @@
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
+
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::proposals::{
-    Forecast, GuardianSignals, ProposalDetail, VoterRow, status_word, threshold,
+    BallotRow, Forecast, GuardianSignals, ProposalDetail, VoterRow, status_word, threshold,
 };
 use mesh30k_api::routes;
 use mesh30k_api::tuning::CanaryRow;
@@ -22,6 +24,9 @@ use crate::render::Output;
 use crate::screen::{field, field_label};
 use crate::session::Session;
 use crate::voters::Voters;
+
+/// Maximum number of votes that are listed after voting has ended.
+const BALLOTS_SHOWN: usize = 10;
 
 /// Arguments of `mesh30k gov show`.
 #[derive(Args)]
@@ -64,7 +69,14 @@ impl ShowArgs {
             _ => None,
         };
 
+        let mut ballots = Vec::new();
+        if detail.row.status != ProposalStatus::Active {
+            ballots = client.call(routes::PROPOSAL_VOTES.at(&self.proposal))?;
+            ballots.sort_by_key(|ballot: &BallotRow| Reverse(ballot.power_at_vote));
+        }
+
         let view = View {
+            ballots: &ballots,
             detail: &detail,
             canary: canary.as_ref(),
             seat,
@@ -80,6 +92,8 @@ impl ShowArgs {
 /// Renders a proposal. Performs no I/O.
 struct View<'a> {
     detail: &'a ProposalDetail,
+    /// The votes, heaviest first. Empty while voting is open.
+    ballots: &'a [BallotRow],
     canary: Option<&'a CanaryRow>,
     /// The present state of the node whose seat the proposal has changed.
     seat: Option<String>,
@@ -136,6 +150,7 @@ impl View<'_> {
             ("track", vec![self.track()]),
             ("votes", self.votes()),
             ("turnout", vec![self.turnout()]),
+            ("voters", self.ballot_lines()),
             ("quorum", vec![self.quorum()]),
             ("deadline", vec![self.deadline()]),
             ("execution", self.execution().into_iter().collect()),
@@ -241,6 +256,25 @@ impl View<'_> {
             lines.push(format!(
                 "plus bonuses for roles and service: yes {yes}, no {no}"
             ));
+        }
+        lines
+    }
+
+    fn ballot_lines(&self) -> Vec<String> {
+        let row = &self.detail.row;
+        let mut lines = Vec::new();
+        for ballot in self.ballots.iter().take(BALLOTS_SHOWN) {
+            let weight = match ballot.power_at_vote {
+                _ if row.has_equal_votes => String::new(),
+                Some(power) => format!(" with {} of its own", row.format_power(power)),
+                None => "; this node does not find the block with its weight".to_owned(),
+            };
+            let name = self.name(&ballot.account);
+            lines.push(format!("{name} voted {}{weight}", ballot.choice));
+        }
+
+        if self.ballots.len() > BALLOTS_SHOWN {
+            lines.push(format!("and more: mesh30k gov votes {}", row.proposal));
         }
         lines
     }

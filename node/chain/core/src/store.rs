@@ -17,6 +17,7 @@ mod sign_log;
 mod state_cache;
 pub(crate) mod summary;
 mod undo;
+mod votes;
 
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};

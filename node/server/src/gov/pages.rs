@@ -3,6 +3,7 @@
 
 use mesh30k_api::proposals::{
     FindingRow, Forecast, GuardianSignals, ProposalDetail, ProposalPage, ProposalRow, VoterRow,
+    status_word,
 };
 use mesh30k_ledger::features::governance::{
     ElectedRole, PolicyChange, Proposal, ProposalKind, ProposalStatus, Tally, Track,
@@ -17,7 +18,7 @@ use super::ranking::{Ranking, Views};
 /// ranking's count.
 const ROW_RECORDS: usize = 256;
 /// Number of proposals that a page checks against its filter, in addition to those that it skips.
-const FILTERED_MAX: usize = 1_000;
+pub(super) const FILTERED_MAX: usize = 1_000;
 /// Number of proposals that are searched for conflicts, best supported first.
 const CONFLICT_CANDIDATES: usize = 200;
 /// Maximum number of conflicts listed.
@@ -115,7 +116,7 @@ fn best_supported(
 }
 
 /// Returns whether one of `voters` has not voted, but has its own or delegated power.
-fn needs_vote(
+pub(super) fn needs_vote(
     state: &dyn StateRead,
     id: ProposalId,
     voters: &[AccountId],
@@ -178,6 +179,7 @@ fn row(
     Ok(ProposalRow {
         proposal: proposal.id.0,
         status: proposal.status,
+        state: status_word(proposal.status).to_owned(),
         title: proposal.title.clone(),
         proposer: proposal.proposer,
         track: proposal.track,

@@ -8,7 +8,7 @@ use mesh30k_api::proposals::{
     ProposalQuery, ProposalSimulation, ProposalsQuery, SimulateProposal, VOTES_MAX,
 };
 use mesh30k_chain::LedgerReader;
-use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Rules, Topic};
+use mesh30k_ledger::features::governance::{Proposal, ProposalKind, ProposalStatus, Rules, Topic};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -94,13 +94,34 @@ pub(super) async fn votes(
     Segment(id): Segment<ProposalId>,
 ) -> Result<Json<Vec<BallotRow>>, ApiError> {
     let ledger = state.ledger().reader().clone();
-    let rows = blocking(move || ledger.read(|state| ballots(state, id))).await?;
-    rows.map_err(|error| ApiError::internal(&error))?
-        .map(Json)
-        .ok_or_else(|| unknown(id))
+    let rows = blocking(move || ballots_with_weights(&ledger, id)).await??;
+    Ok(Json(rows))
 }
 
-fn ballots(state: &dyn StateRead, id: ProposalId) -> Result<Option<Vec<BallotRow>>, StateError> {
+fn ballots_with_weights(ledger: &LedgerReader, id: ProposalId) -> Result<Vec<BallotRow>, ApiError> {
+    let (proposal, mut rows) = ledger
+        .read(|state| ballots(state, id))
+        .map_err(|error| ApiError::internal(&error))?
+        .ok_or_else(|| unknown(id))?;
+    if proposal.status == ProposalStatus::Active {
+        return Ok(rows);
+    }
+
+    let voters: Vec<AccountId> = rows.iter().map(|row| row.account).collect();
+    let weights = ledger
+        .store()
+        .vote_weights(&proposal, &voters, ledger.tip().height)
+        .map_err(|error| ApiError::internal(&error))?;
+    for row in &mut rows {
+        row.power_at_vote = weights.get(&row.account).copied();
+    }
+    Ok(rows)
+}
+
+fn ballots(
+    state: &dyn StateRead,
+    id: ProposalId,
+) -> Result<Option<(Proposal, Vec<BallotRow>)>, StateError> {
     let Some(proposal) = query::proposal(state, id)? else {
         return Ok(None);
     };
@@ -117,11 +138,13 @@ fn ballots(state: &dyn StateRead, id: ProposalId) -> Result<Option<Vec<BallotRow
                 account,
                 choice: vote.choice,
                 power,
+                power_at_vote: None,
                 bonus_ppm: vote.bonus_ppm,
                 reason: vote.reason,
             })
         });
-    rows.collect::<Result<_, StateError>>().map(Some)
+    let rows = rows.collect::<Result<Vec<_>, StateError>>()?;
+    Ok(Some((proposal, rows)))
 }
 
 pub(super) async fn simulate(
@@ -213,7 +236,7 @@ fn delegation_rows(
 }
 
 /// Runs `read` on a blocking thread, with the latest ranking.
-async fn with_ranking<T: Send + 'static>(
+pub(super) async fn with_ranking<T: Send + 'static>(
     state: &ApiState,
     read: impl FnOnce(&LedgerReader, &Ranking) -> Result<T, StateError> + Send + 'static,
 ) -> Result<T, ApiError> {

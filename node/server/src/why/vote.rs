@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::diagnosis::{Diagnosis, FindingKind, VoteParams};
-use mesh30k_api::proposals::{ProposalRow, VoterRow, threshold};
+use mesh30k_api::proposals::{ProposalRow, VoterRow, status_word, threshold};
 use mesh30k_chain::LedgerReader;
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::features::governance::ProposalStatus;
@@ -174,9 +174,10 @@ fn explain_tally(why: &mut DiagnosisBuilder, row: &ProposalRow) {
         .map(|reason| format!(": {reason}"))
         .unwrap_or_default();
 
+    let state = status_word(*status);
     why.note(
         format!(
-            "Proposal {proposal} is {status}{reason}. Yes: {yes}, no: {no}, abstain: {abstain}, of \
+            "Proposal {proposal} is {state}{reason}. Yes: {yes}, no: {no}, abstain: {abstain}, of \
              {total}."
         ),
         Some(&format!("mesh30k gov show {proposal}")),

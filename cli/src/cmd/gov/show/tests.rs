@@ -34,6 +34,7 @@ fn shown_to(key: &str, change: impl FnOnce(&mut ProposalDetail)) -> String {
     change(&mut detail);
     let lines = View {
         detail: &detail,
+        ballots: &[],
         canary: None,
         seat: None,
         now: NOW,

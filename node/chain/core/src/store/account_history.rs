@@ -245,7 +245,7 @@ impl LedgerStore {
     }
 
     /// Lists an account's entries in one index, from a step backwards.
-    fn places(
+    pub(super) fn places(
         &self,
         prefix: u8,
         account: &AccountId,

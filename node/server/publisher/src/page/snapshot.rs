@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_api::nodes::NodeRow;
-use mesh30k_api::proposals::{ProposalPage, ProposalRow};
+use mesh30k_api::proposals::{ProposalPage, ProposalRow, status_word};
 use mesh30k_api::report::SliReport;
 use mesh30k_api::status::Status;
 use mesh30k_home::config::NetworkFile;
@@ -298,7 +298,7 @@ fn vote(row: &ProposalRow, now: TimeMs) -> Html {
     };
     let state = hint(&format!(
         "{}; voting {ends} {}. Share of total voting power:",
-        row.status,
+        status_word(row.status),
         utc(row.voting_ends)
     ));
 
