@@ -30,6 +30,10 @@ pub(crate) enum ExitCode {
     Paused = 6,
     /// A transaction was sent, and may still take effect.
     Pending = 7,
+    /// The awaited proposal lost its vote.
+    ProposalRejected = 8,
+    /// The awaited proposal ended without effect for another reason.
+    ProposalAbandoned = 9,
     /// A command that exits with a program's code failed itself. `docker run` and `timeout` use the
     /// same code.
     MeshFailed = 125,
@@ -40,7 +44,7 @@ pub(crate) enum ExitCode {
 }
 
 /// Every exit code with its meaning, for the generated reference.
-pub(crate) const EXIT_CODES: [(i32, &str); 11] = [
+pub(crate) const EXIT_CODES: [(i32, &str); 13] = [
     (ExitCode::Done as i32, "success"),
     (ExitCode::Failed as i32, "the command failed"),
     (ExitCode::Usage as i32, "the arguments are invalid"),
@@ -60,6 +64,14 @@ pub(crate) const EXIT_CODES: [(i32, &str); 11] = [
     (
         ExitCode::Pending as i32,
         "a transaction is pending, and may still take effect",
+    ),
+    (
+        ExitCode::ProposalRejected as i32,
+        "`gov watch` ended because the proposal was rejected",
+    ),
+    (
+        ExitCode::ProposalAbandoned as i32,
+        "`gov watch` ended because the proposal was withdrawn, cancelled or rolled back, or failed",
     ),
     (
         ExitCode::MeshFailed as i32,
@@ -118,6 +130,8 @@ impl ExitCode {
             Self::Done
             | Self::Failed
             | Self::Paused
+            | Self::ProposalRejected
+            | Self::ProposalAbandoned
             | Self::MeshFailed
             | Self::Interrupted
             | Self::ClosedStdout => "failed",

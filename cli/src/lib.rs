@@ -20,6 +20,7 @@ mod content;
 mod damage;
 mod diagnosis;
 mod error_json;
+mod event_log;
 mod exit;
 mod failover;
 mod files;

@@ -2,7 +2,7 @@
 //!
 //! Every proposing command builds a `ProposalKind` in `propose` or `seats` and passes it to
 //! `proposing`, which simulates it before anything is signed. `voting` has the other writes.
-//! `show`, `info` and `lists` only read.
+//! `show`, `info`, `lists` and `watch` only read.
 
 mod award;
 mod canary;
@@ -15,6 +15,7 @@ mod seats;
 mod show;
 mod suggest;
 mod voting;
+mod watch;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -37,6 +38,12 @@ pub(crate) enum Gov {
     /// Show a proposal, its tally, its deadlines and its likely outcome.
     #[command(after_help = "Example: mesh30k gov show 1 --account alice")]
     Show(show::ShowArgs),
+    /// Follow proposals, votes, offices, parameters and freezes, or wait for one proposal.
+    #[command(after_help = "Examples:\n  \
+        mesh30k gov watch\n  \
+        mesh30k gov watch --json\n  \
+        mesh30k gov watch 3 --until in-effect")]
+    Watch(watch::WatchArgs),
     /// List a proposal's votes and their reasons, by descending voting power.
     #[command(after_help = "Example: mesh30k gov votes 1 --choice no,abstain")]
     Votes {
@@ -148,6 +155,7 @@ impl Gov {
         match self {
             Self::List(args) => args.run(session),
             Self::Show(args) => args.run(session),
+            Self::Watch(args) => args.run(session),
             Self::Votes { proposal, choice } => lists::votes(session, proposal, &choice),
             Self::Vote {
                 proposal,

@@ -8,7 +8,7 @@ use super::names::{ADVICE, OPTIONS, SYNONYMS};
 use super::{find_option, visible_commands};
 
 /// Maximum number of commands in one hint.
-const SUGGESTIONS_MAX: usize = 4;
+const SUGGESTIONS_MAX: usize = 5;
 
 /// Replaces clap's suggestions in `error` with a hint, if there is one for the command line
 /// `words`.

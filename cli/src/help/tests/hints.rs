@@ -53,6 +53,7 @@ fn hint_names_the_intended_command() {
     assert!(
         hint_for("gov propose Faster voting_ms=1").starts_with("choose one of parameters, text")
     );
+    assert!(hint_for("logs").contains("`mesh30k node logs`"));
     assert_eq!(hint_for("xyzzy"), "");
 }
 
