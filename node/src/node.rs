@@ -181,6 +181,10 @@ impl Node {
 
         // Bind before joining, so that a port conflict does not waste a registration.
         let (listener, starting, hosts) = open_api(config)?;
+        let metrics_listener = match config.api.metrics_listen() {
+            Some(address) => Some(bind("api.metrics_listen", address)?),
+            None => None,
+        };
         let disk = open_disk(&data, &config.node)?;
         let store_id = Hash(data.store_id());
         let kv = open_database(config, &data, &genesis, &identity)?;
@@ -252,6 +256,13 @@ impl Node {
         disk::watch(&base, disk, &metrics, &stop);
         starting.stop();
         start_api(listener, state.clone(), &stop);
+        if let Some(listener) = metrics_listener {
+            spawn_restarted(
+                "metrics",
+                (listener, state.clone(), stop.clone()),
+                |(listener, state, stop)| Box::pin(serve_metrics(listener, state, stop)),
+            );
+        }
         progress(&format!("API and dashboard at http://{}", access.address));
 
         // The remaining services need this node's id, so they start after the registration.
@@ -591,5 +602,15 @@ fn start_api(listener: std::net::TcpListener, state: ApiState, stop: &Cancellati
 async fn serve_api(listener: &std::net::TcpListener, state: &ApiState, stop: &CancellationToken) {
     if let Err(error) = mesh30k_server::serve(listener, state.clone(), stop.clone()).await {
         tracing::error!(%error, "local API server stopped");
+    }
+}
+
+async fn serve_metrics(
+    listener: &std::net::TcpListener,
+    state: &ApiState,
+    stop: &CancellationToken,
+) {
+    if let Err(error) = mesh30k_server::serve_metrics(listener, state.clone(), stop.clone()).await {
+        tracing::error!(%error, "metrics server stopped");
     }
 }

@@ -97,6 +97,38 @@ groups:
         annotations:
           summary: A freeze has been active for 30 minutes.
           runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshfrozen"
+      - alert: MeshFrozenGlobally
+        expr: mesh30k_freeze_global == 1
+        labels: { severity: critical }
+        annotations:
+          summary: The whole mesh is frozen.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshfrozenglobally"
+      - alert: MeshVoteOpen
+        expr: mesh30k_gov_proposals_awaiting_vote > 0
+        labels: { severity: info }
+        annotations:
+          summary: An open proposal awaits the vote of this node's account.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshvoteopen"
+      - alert: MeshVoteClosing
+        expr: (mesh30k_gov_vote_deadline_timestamp_seconds > 0) - time() < 86400
+        labels: { severity: warning }
+        annotations:
+          summary: A vote ends within a day, and this node's account has not voted.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshvoteclosing"
+      - alert: MeshSeatLost
+        expr: mesh30k_validator_seated == 0 and max_over_time(mesh30k_validator_seated[1d]) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The node is no longer a validator.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshseatlost"
+      - alert: MeshUpdateNeeded
+        expr: mesh30k_protocol_version_required > mesh30k_protocol_version_supported
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The network has approved a protocol version that this node does not support.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshupdateneeded"
       - alert: MeshDegraded
         expr: mesh30k_health_mode > 0
         for: 15m

@@ -148,6 +148,68 @@ tests:
               runbook_url: /guides/monitoring.html#meshfrozen
   - interval: 1m
     input_series:
+      - { series: 'mesh30k_freeze_global', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshFrozenGlobally, eval_time: 59m }
+      - alertname: MeshFrozenGlobally
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: The whole mesh is frozen.
+              runbook_url: /guides/monitoring.html#meshfrozenglobally
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_gov_proposals_awaiting_vote', values: 0x59 1x59 }
+    alert_rule_test:
+      - { alertname: MeshVoteOpen, eval_time: 59m }
+      - alertname: MeshVoteOpen
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: { severity: info }
+            exp_annotations:
+              summary: An open proposal awaits the vote of this node's account.
+              runbook_url: /guides/monitoring.html#meshvoteopen
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_gov_vote_deadline_timestamp_seconds', values: 0x29 90000x89 }
+    alert_rule_test:
+      - { alertname: MeshVoteClosing, eval_time: 59m }
+      - alertname: MeshVoteClosing
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: A vote ends within a day, and this node's account has not voted.
+              runbook_url: /guides/monitoring.html#meshvoteclosing
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_validator_seated', values: 1x59 0x59 }
+      - { series: 'mesh30k_validator_seated{instance="observer"}', values: 0x119 }
+    alert_rule_test:
+      - { alertname: MeshSeatLost, eval_time: 59m }
+      - alertname: MeshSeatLost
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: The node is no longer a validator.
+              runbook_url: /guides/monitoring.html#meshseatlost
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_protocol_version_required', values: 1x59 2x59 }
+      - { series: 'mesh30k_protocol_version_supported', values: 1x119 }
+    alert_rule_test:
+      - { alertname: MeshUpdateNeeded, eval_time: 59m }
+      - alertname: MeshUpdateNeeded
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: The network has approved a protocol version that this node does not support.
+              runbook_url: /guides/monitoring.html#meshupdateneeded
+  - interval: 1m
+    input_series:
       - { series: 'mesh30k_health_mode', values: -1x59 2x59 }
     alert_rule_test:
       - { alertname: MeshDegraded, eval_time: 59m }

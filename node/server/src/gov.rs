@@ -1,5 +1,6 @@
 //! Governance routes: proposals, parameters, validators and roles.
 
+mod metrics;
 mod pages;
 mod proposals;
 mod ranking;
@@ -20,6 +21,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_runtime::roster::RosterNode;
 
+pub(super) use self::metrics::update_metrics;
 pub(super) use self::proposals::{detail, unsettled};
 pub(super) use self::ranking::RankingCache;
 use super::routes::Routes;

@@ -91,6 +91,7 @@ pub(super) async fn metrics(
     if let Ok(member) = state.member() {
         member.tasks.update_pool_metrics().await;
     }
+    Box::pin(crate::gov::update_metrics(&state)).await;
     let mut text = state
         .metrics()
         .encode(Some(state.control().registry()))

@@ -1,7 +1,8 @@
 //! Runs the code blocks of docs/guides/governance.md, as a new operator would paste them.
 
-use mesh30k_tests::cli::{CommandOutput, Shell, unwrapped};
+use mesh30k_tests::cli::{Background, CommandOutput, Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
+use rustix::process::Signal;
 use serde_json::Value;
 
 const PAGE: &str = include_str!("../../../docs/guides/governance.md");
@@ -102,13 +103,75 @@ fn failing_proposals_cost_nothing(shell: &Shell) {
     );
 }
 
+fn past_vote_shows_its_weights(shell: &Shell) {
+    let shown = json(shell, "gov show 2");
+    assert_eq!(shown["state"], "in effect");
+
+    // Alice was the only voter, and has paid fees and deposits since.
+    let counted = shown["tally"]["yes"].as_u64().unwrap();
+    let weight = json(shell, "gov votes 2")[0]["power_at_vote"]
+        .as_u64()
+        .unwrap();
+    assert!(
+        (counted..counted + counted / 100).contains(&weight),
+        "{weight} and {counted}"
+    );
+    assert!(unwrapped(&shell.run_ok("gov show 2")).contains("voters alice voted yes with"));
+}
+
+#[track_caller]
+fn assert_metrics(mesh: &TestMesh, lines: &[&str]) {
+    let metrics = mesh.api(1).text("/metrics").unwrap();
+    for line in lines {
+        assert!(metrics.contains(line), "{line} is not in:\n{metrics}");
+    }
+}
+
+fn watch_saw_each_change_once(watch: Background) {
+    watch.wait_for(r#""state":"frozen""#);
+    // The test runner may ignore SIGINT.
+    watch.signal(Signal::TERM);
+    let stdout = watch.ended().stdout;
+    let entries: Vec<Value> = stdout
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect();
+    let states = |subject: &str| {
+        let about = entries.iter().filter(|it| it["subject"] == subject);
+        about.map(|it| it["state"].clone()).collect::<Vec<_>>()
+    };
+
+    assert_eq!(
+        states("proposal:2"),
+        ["open", "voted", "passed", "in effect"]
+    );
+    assert_eq!(
+        states("proposal:5"),
+        ["open", "voted", "passed", "signalled", "cancelled"]
+    );
+    assert_eq!(states("operators"), ["added", "removed"]);
+}
+
 #[test]
 fn guide_works_for_a_new_operator() {
     let mesh = TestMesh::start_for_voting(1, 1, 5);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
+    let watch = shell.paste("watch", "exec mesh30k gov watch --json");
+    watch.wait_for_stderr("Watching");
     // On a testnet, the demo opens proposal 1.
     shell.run_ok("gov propose text demo --key alice");
+    assert_metrics(
+        &mesh,
+        &[
+            "mesh30k_gov_proposals_open 1\n",
+            "mesh30k_gov_proposals_awaiting_vote 1\n",
+            "mesh30k_gov_vote_deadline_timestamp_seconds 1",
+            "mesh30k_validator_seated 1\n",
+            "mesh30k_freeze_global 0\n",
+            "mesh30k_build_info{version=",
+        ],
+    );
     treasury_payment(&shell);
     paste(
         &shell,
@@ -151,12 +214,13 @@ fn guide_works_for_a_new_operator() {
     paste(&shell, "gov signal cancel", &["status cancelled"]);
     let operators = paste(
         &shell,
-        "grep 'status *in effect'",
-        &["1 of 1 operators must sign"],
+        "gov watch 6 --until in-effect",
+        &["proposal:6 in effect", "1 of 1 operators must sign"],
     )
     .stdout;
     assert!(operators.contains("carol"));
     assert_eq!(json(&shell, "gov show 2")["status"], "Executed");
+    past_vote_shows_its_weights(&shell);
     history_shows_the_grant(&shell);
     assert_eq!(
         json(&shell, "gov info constitution")["treasury_allowance_uftns"],
@@ -169,4 +233,18 @@ fn guide_works_for_a_new_operator() {
         Some(4)
     );
     shell.run_ok("freeze --reason drill --key carol");
+    watch_saw_each_change_once(watch);
+
+    // Nobody votes on the last proposal.
+    assert_eq!(shell.run(&["gov", "watch", "7"]).code, Some(8));
+    assert_metrics(
+        &mesh,
+        &[
+            "mesh30k_freeze_global 1\n",
+            "mesh30k_gov_proposals_awaiting_vote 0\n",
+        ],
+    );
+
+    assert_eq!(shell.run(&["gov", "watch", "5"]).code, Some(9));
+    assert_eq!(shell.run(&["gov", "watch", "99"]).code, Some(4));
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use mesh30k_client::ApiClient;
 use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::member::Member;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_closely, wait_until};
@@ -60,6 +61,12 @@ fn members_need_no_keys_and_survive_move_and_restore() {
         &["emergency in BD until"],
     );
     says(&ana, "node logs", 0, &["frozen", "thawed", "(drill): over"]);
+    let follower = ana.shell.paste("follower", "exec mesh30k node logs -f");
+    follower.wait_for("(drill): over");
+    let metrics_address = format!("127.0.0.1:{}", Member::new("ports").api_port);
+    ana.shell.run_ok(&format!(
+        "node config set api.metrics_listen {metrics_address}"
+    ));
     says(&ana, "invite --expires 40d", 2, &["at most 30 days"]);
     says(&ana, "invite --expires 30d", 0, &["This token admits"]);
     says(
@@ -98,6 +105,17 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     ana.shell.run_ok("task list");
     ana.wait_ready();
     let ben = ana.add("ben");
+    follower.wait_for("the node has restarted");
+    follower.wait_for("ben joined the mesh");
+    drop(follower);
+    let scraper = ApiClient::new(&format!("http://{metrics_address}"));
+    assert!(
+        scraper
+            .text("/metrics")
+            .unwrap()
+            .contains("mesh30k_validator_seated")
+    );
+    assert!(scraper.text("/v1/status").is_err() && scraper.text("/healthz").is_err());
     ana.prints("doctor", "ok native jobs are allowed for ben");
     let mut cleo = ana.add("cleo");
     cleo.wait_validators(3);

@@ -234,7 +234,7 @@ section! {
 }
 
 section! {
-    /// The HTTP API and metrics, served on loopback only.
+    /// The HTTP API, which is served on loopback only, and the metrics.
     #[section("api")]
     pub struct ApiSettings {
         /// Address of the HTTP API. Must be a loopback address; port 0 picks a free port.
@@ -248,6 +248,17 @@ section! {
         /// reads need a token.
         #[key(Kind::Origins, default = "[]")]
         pub allowed_origins: Vec<String>,
+        /// A further address that serves only /metrics, without a token, to anyone who can reach
+        /// it. If empty, only the API serves them.
+        #[key(Kind::Socket, default = r#""""#)]
+        metrics_listen: String,
+    }
+}
+
+impl ApiSettings {
+    /// Returns the address that serves only the metrics, if there is one.
+    pub fn metrics_listen(&self) -> Option<SocketAddr> {
+        self.metrics_listen.parse().ok()
     }
 }
 

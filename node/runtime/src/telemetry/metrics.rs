@@ -10,6 +10,7 @@ use super::actions::ActionMetrics;
 use super::blobs::BlobMetrics;
 use super::duties::DutyMetrics;
 use super::feeds::FeedMetrics;
+use super::governance::GovernanceMetrics;
 use super::health::HealthMetrics;
 use super::misbehaviour::MisbehaviourMetrics;
 use super::models::ModelMetrics;
@@ -103,6 +104,7 @@ pub struct Metrics {
     pub blobs: BlobMetrics,
     pub models: ModelMetrics,
     pub actions: ActionMetrics,
+    pub governance: GovernanceMetrics,
     /// Number of connected peers.
     pub peers: IntGauge,
     /// Number of agents hosted by this node.
@@ -203,6 +205,7 @@ impl Metrics {
             blobs: BlobMetrics::new(r)?,
             models: ModelMetrics::new(r)?,
             actions: ActionMetrics::new(r)?,
+            governance: GovernanceMetrics::new(r)?,
             peers: gauge(r, "mesh30k_p2p_peers", "Connected peers.")?,
             agents: gauge(r, "mesh30k_agents_hosted", "Agents hosted by this node.")?,
             cascades: counter(

@@ -79,7 +79,7 @@ impl Limits {
     }
 
     /// Returns the limits of a port that is open to the internet, and serves only small files.
-    pub(super) fn of_public_port() -> Self {
+    pub(crate) fn of_public_port() -> Self {
         let time_limit = Duration::from_secs(20);
         let connections_max =
             (Self::of_process().connections_max / 4).clamp(1, PUBLIC_CONNECTIONS_MAX);
