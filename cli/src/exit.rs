@@ -111,6 +111,11 @@ pub(crate) struct PendingError(pub(crate) String);
 )]
 pub(crate) struct StoppedError(pub(crate) std::path::PathBuf, pub(crate) String);
 
+/// An error indicating that this user has no node, and has named none.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NoNodeError(pub(crate) String);
+
 impl ExitCode {
     /// Returns the exit code for the first recognised error in the chain of causes.
     pub(crate) fn of(error: &anyhow::Error) -> Self {
@@ -169,7 +174,10 @@ impl ExitCode {
         if let Some(failure) = cause.downcast_ref::<Failure>() {
             return Some(Self::of_failure(failure.code));
         }
-        if cause.is::<StoppedError>() || cause.is::<crate::failover::UnresponsiveError>() {
+        if cause.is::<StoppedError>()
+            || cause.is::<NoNodeError>()
+            || cause.is::<crate::failover::UnresponsiveError>()
+        {
             return Some(Self::Unreachable);
         }
 

@@ -13,7 +13,7 @@ use mesh30k_platform::files::Access;
 use serde::{Deserialize, Serialize};
 
 use super::{Session, authority, read_hidden};
-use crate::exit::UsageError;
+use crate::exit::{NoNodeError, UsageError};
 use crate::failover;
 use crate::files::read_json;
 use crate::joined::JoinedNode;
@@ -116,9 +116,12 @@ pub(super) fn default_client() -> Result<ApiClient> {
     if let Some(saved) = SavedToken::load()? {
         return saved.client();
     }
+    if let Some(moved) = JoinedNode::moved() {
+        return Err(moved.into());
+    }
     let advice = format!(
         "no node is running for this user; start one with `mesh30k init`, `mesh30k join` or \
          `mesh30k testnet up`, or pass --api; {HOW_TO_GET_ACCESS}"
     );
-    Err(JoinedNode::moved().unwrap_or(UsageError(advice)).into())
+    Err(NoNodeError(advice).into())
 }

@@ -19,7 +19,7 @@ use crate::cmd::model::StarterModel;
 use crate::cmd::node::background::{BackgroundNode, WAIT_MS, wait_until};
 use crate::cmd::questions::{Pool, RequestArgs};
 use crate::confirm::{is_confirmed, is_interactive};
-use crate::exit::{ProgramExit, RefusedError, StoppedError, UsageError};
+use crate::exit::{NoNodeError, ProgramExit, RefusedError, StoppedError};
 use crate::joined::JoinedNode;
 use crate::output::note;
 use crate::session::Session;
@@ -40,10 +40,7 @@ pub(super) fn connect(session: &Session, args: &RequestArgs, model: &str) -> Res
     match session.client() {
         Ok(_) => {}
         Err(error) if error.is::<StoppedError>() => restart_node(session, error)?,
-        // A node whose directory was moved must not be replaced by a new one.
-        Err(error) if error.is::<UsageError>() && JoinedNode::moved().is_none() => {
-            create_node(session, &error)?;
-        }
+        Err(error) if error.is::<NoNodeError>() => create_node(session, &error)?,
         Err(error) => return Err(error),
     }
 
@@ -67,7 +64,7 @@ fn create_node(session: &Session, missing: &Error) -> Result<()> {
     );
     if !(is_interactive() && is_confirmed(&question)?) {
         let serve = StarterModel::for_this_machine(session)?.command();
-        bail!(UsageError(format!(
+        bail!(NoNodeError(format!(
             "{missing}. For a model on this machine, run {} and {}",
             command_text(&init),
             command_text(&serve)

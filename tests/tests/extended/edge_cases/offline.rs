@@ -53,7 +53,7 @@ fn usage_error_exits_with_2() {
         &["many"],
     );
     // The command parses, but no node is configured.
-    says(&shell.run(&["status"]), 2, &["testnet up", "--api"]);
+    says(&shell.run(&["status"]), 3, &["testnet up", "--api"]);
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn one_command_starts_a_node_downloads_a_model_and_answers() {
     // Without a terminal, nothing is created.
     let refused = shell.run(&["ask", "Hello"]);
     assert!(
-        refused.code == Some(2) && refused.stderr.contains("mesh30k init home --background"),
+        refused.code == Some(3) && refused.stderr.contains("mesh30k init home --background"),
         "{refused:?}"
     );
     assert!(!shell.home().join("data").join("mesh30k/home").exists());
