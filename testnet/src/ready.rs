@@ -276,6 +276,8 @@ mod tests {
             duties: Vec::new(),
             slis: Default::default(),
             replay: String::new(),
+            verdict: None,
+            offline: Vec::new(),
             alerts: Vec::new(),
             not_ready: not_ready.iter().map(|&reason| reason.to_owned()).collect(),
             warnings: Vec::new(),

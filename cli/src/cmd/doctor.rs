@@ -10,10 +10,12 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind as Kind, Severity};
 use mesh30k_api::routes;
+use mesh30k_api::verdict::Verdict;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_home::config::datadir::{self, CONFIG_FILE};
 use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
+use serde::Serialize;
 
 use super::node::layers;
 use crate::diagnosis::facts::{self, Facts, Process};
@@ -64,6 +66,15 @@ pub(crate) struct Doctor {
     place: NodePlace,
 }
 
+/// The result of checking a node.
+#[derive(Serialize)]
+struct Checkup {
+    #[serde(flatten)]
+    diagnosis: Diagnosis,
+    /// The node's own verdict. Absent unless the node responds.
+    verdict: Option<Verdict>,
+}
+
 impl Doctor {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match (self.topic, self.fix) {
@@ -81,7 +92,7 @@ impl Doctor {
     }
 
     fn check(&self, session: &Session) -> Result<Output> {
-        let diagnosis = match self.folder(session)? {
+        let checkup = match self.folder(session)? {
             Some(folder) => examine(&folder)?,
             None => {
                 let client = session.client()?;
@@ -95,16 +106,23 @@ impl Doctor {
                     native(&client),
                 ]
                 .concat();
-                Diagnosis {
-                    source: status.chain,
-                    findings,
+                Checkup {
+                    verdict: Some(status.verdict()),
+                    diagnosis: Diagnosis {
+                        source: status.chain,
+                        findings,
+                    },
                 }
             }
         };
 
-        let mut out = Output::new(&diagnosis);
+        let mut out = Output::new(&checkup);
+        let Checkup { diagnosis, verdict } = checkup;
         out.line(&diagnosis.source);
         out.lines(diagnosis.findings.iter().flat_map(checklist::lines));
+        if let Some(verdict) = verdict {
+            out.line(format!("The node's status: {}", verdict.summary));
+        }
 
         let obstacles = [Severity::Wait, Severity::Fail];
         if let Some(first) = diagnosis
@@ -156,7 +174,7 @@ impl Doctor {
 }
 
 /// Runs all checks on a node of this machine.
-fn examine(folder: &NodeDir) -> Result<Diagnosis> {
+fn examine(folder: &NodeDir) -> Result<Checkup> {
     datadir::check_access(folder.path())?;
     let mut config = layers(Some(&folder.config_file()), &[])?.finish()?;
     // The node may have been started with flags that override its configuration file.
@@ -183,10 +201,15 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
     }
 
     findings.extend(checks::diagnose(&facts));
-    if matches!(facts.process, Process::Running(_)) {
+    let mut verdict = None;
+    if let Process::Running(status) = &facts.process {
         findings.extend(native(&facts::client(&config)));
+        verdict = Some(status.verdict());
     }
-    Ok(Diagnosis { source, findings })
+    Ok(Checkup {
+        diagnosis: Diagnosis { source, findings },
+        verdict,
+    })
 }
 
 /// Asks the node about native jobs. This process cannot tell, because the node may run as a

@@ -17,6 +17,7 @@ use mesh30k_api::roles::RoleHolderRow;
 use mesh30k_api::routes;
 use mesh30k_api::status::HubStatus;
 use mesh30k_api::tuning::Suggestions;
+use mesh30k_api::verdict::Verdict;
 use mesh30k_client::ApiClient;
 use mesh30k_home::config::NetworkFile;
 use mesh30k_ledger::types::{AccountId, ElectedRole, Hash};
@@ -44,7 +45,8 @@ const NEEDED_VOTES_MAX: usize = 50;
 #[command(after_help = "Examples:\n  \
     mesh30k status\n  \
     mesh30k status --watch\n\n\
-    Exits with 0 whenever the node responds. With --json, `alerts` lists the alerts.")]
+    Exits with 0 whenever the node responds. With --json, `verdict.level` is\n\
+    `ok` if all is well, and `alerts` lists the alerts.")]
 pub(crate) struct Status {
     /// Monitor the mesh and this node live (keys: 1 to 5 or Tab switch views; Up, Down, PgUp and
     /// PgDn scroll; q quits).
@@ -107,6 +109,7 @@ fn add_reset_alert(session: &Session, status: &mut mesh30k_api::status::Status) 
         .and_then(reset::check)
     {
         status.alerts.insert(0, alert);
+        status.verdict = Some(Verdict::of(status));
     }
 }
 
@@ -141,7 +144,7 @@ fn write_status(out: &mut Output, session: Session) -> Result<()> {
     add_reset_alert(&session, &mut state.status);
     let columns = screen::columns();
 
-    // Without alerts, the headline depends on the other machines.
+    // Without alerts, the headline mentions the machines that take no jobs.
     let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
     let pool: Option<PoolAnswer> = if state.status.alerts.is_empty() {
         Some(client.call(routes::POOL))

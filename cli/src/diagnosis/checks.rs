@@ -81,10 +81,11 @@ pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
     );
 
     // These are faults of the mesh, so they do not fail this node's check.
-    let of_mesh = status
-        .alerts
-        .iter()
-        .filter(|alert| matches!(alert.kind, Kind::Breaker | Kind::Conflict | Kind::Expiring));
+    let of_mesh = status.alerts.iter().filter(|alert| match alert.kind {
+        // The ledger's check reports an outage that stops the chain.
+        Kind::Down => alert.severity == Severity::Warn,
+        kind => matches!(kind, Kind::Breaker | Kind::Conflict | Kind::Expiring),
+    });
     findings.extend(of_mesh.map(|alert| Finding {
         severity: Severity::Warn,
         ..alert.clone()
@@ -522,6 +523,9 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
         ..
     } = status.protocol;
 
+    // Once the node is unready, the service's check gives the node's own explanation.
+    let has_stalled = status.not_ready.is_empty() && fails(status, Kind::Behind);
+
     match &status.halted {
         Some(reason) => Severity::Fail.of(Kind::Ledger, reason.clone()),
         None if supported < needed => Severity::Fail
@@ -550,7 +554,7 @@ fn ledger(status: &Status, ahead_ms: i64) -> Finding {
                 ),
             )
             .with_remedy("`mesh30k status` lists them"),
-        None if age.0 > BLOCK_AGE_MAX_MS => Severity::Wait
+        None if has_stalled || age.0 > BLOCK_AGE_MAX_MS => Severity::Wait
             .of(
                 Kind::Ledger,
                 format!("the last block, {height}, is {age} old"),

@@ -190,6 +190,20 @@ fn lost_quorum_is_reported_before_block_is_stale() {
 }
 
 #[test]
+fn dead_validator_and_missing_blocks_are_reported_as_soon_as_the_node_alerts() {
+    let dead = Severity::Warn.of(Kind::Down, "node 3 is down");
+    finds(
+        &facts(|status| status.alerts.push(dead)),
+        &[(Severity::Warn, "node 3 is down")],
+    );
+    let stall = Severity::Fail.of(Kind::Behind, "no new block");
+    finds(
+        &facts(|status| status.alerts.push(stall)),
+        &[(Severity::Wait, "the last block, 9")],
+    );
+}
+
+#[test]
 fn clock_offset_is_not_blamed_on_chain() {
     for (ahead_ms, words) in [
         (2 * HOUR_MS, "2 h ahead of the network; set"),

@@ -256,6 +256,7 @@ mod tests {
             addresses: Vec::new(),
             bonded_uftns: Uftns::ZERO,
             term_ends: None,
+            missed_blocks: 0,
         };
         let validators = [validator];
         let holds = |account| holds_office(&[account], &[key], &validators, &[]);
@@ -275,6 +276,7 @@ mod tests {
             addresses: Vec::new(),
             bonded_uftns: Uftns::ZERO,
             term_ends: distant,
+            missed_blocks: 0,
         };
         let role = ElectedRole::Guardian;
         let since = TimeMs(0);

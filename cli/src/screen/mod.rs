@@ -28,8 +28,8 @@ pub(crate) mod versions;
 
 use mesh30k_api::diagnosis::{Finding, Severity};
 use mesh30k_api::status::Status;
-use mesh30k_ledger::types::{NetworkKind, Scope};
-use mesh30k_terminal::{Line, Tone, count};
+use mesh30k_ledger::types::NetworkKind;
+use mesh30k_terminal::{Line, Tone};
 
 pub(crate) use agent_counts::{AgentCounts, AgentMark};
 pub(crate) use node_role::hub_sentence;
@@ -65,58 +65,19 @@ pub(crate) fn command(words: &str) -> Line {
         .and(Tone::Strong, words)
 }
 
-/// Renders the overall health in a few words, followed by the node and chain.
+/// Renders the node's verdict, followed by the machines that take no jobs, the node and the chain.
 pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line {
-    let worst = status.alerts.first().map(|alert| alert.severity);
-    let alike = status
-        .alerts
-        .iter()
-        .filter(|alert| Some(alert.severity) == worst)
-        .count();
-
-    // The members of a private mesh sleep and restart routinely, so only `report` shows its SLOs.
-    let missed_slos = if status.kind.is_membership_closed() {
-        0
-    } else {
-        status.slis.missed().count()
+    let verdict = status.verdict();
+    let tone = match verdict.level {
+        Severity::Ok => Tone::Good,
+        Severity::Warn => Tone::Warn,
+        Severity::Wait | Severity::Frozen => Tone::Neutral,
+        Severity::Fail => Tone::Bad,
     };
-
-    let verdict = match worst {
-        None | Some(Severity::Ok) => match missed_slos {
-            0 => match pool::trouble(pool) {
-                None => Tone::Good.of("All is well"),
-                Some(trouble) => Tone::Good
-                    .of("Running")
-                    .and(Tone::Warn, format!(", {trouble}")),
-            },
-            missed => Tone::Good
-                .of("Running")
-                .and(Tone::Warn, format!(", {} missed", count(missed, "SLO"))),
-        },
-        Some(Severity::Fail) => Tone::Bad.of(count(alike, "failure")),
-        Some(Severity::Frozen)
-            if status
-                .freezes
-                .iter()
-                .any(|freeze| freeze.scope == Scope::Global) =>
-        {
-            Tone::Neutral.of("Frozen")
-        }
-        Some(Severity::Frozen) => Tone::Neutral.of("Partly frozen"),
-        Some(Severity::Wait) => Tone::Neutral.of("Getting ready"),
-        Some(Severity::Warn) => Tone::Warn.of(count(alike, "warning")),
-    };
-
-    let verdict = match status
-        .alerts
-        .iter()
-        .skip(alike)
-        .filter(|alert| alert.severity == Severity::Warn)
-        .count()
-    {
-        0 => verdict,
-        warnings => verdict.and(Tone::Plain, format!(", {}", count(warnings, "warning"))),
-    };
+    let mut line = tone.of(verdict.summary);
+    if let Some(trouble) = pool::trouble(pool) {
+        line = line.and(Tone::Dim, " · ").and(Tone::Warn, trouble);
+    }
 
     let node = match (&status.name, status.node) {
         (Some(name), _) => name.to_string(),
@@ -129,8 +90,7 @@ pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line
         NetworkKind::Public => "run by one party",
     };
 
-    verdict
-        .and(Tone::Dim, " · ")
+    line.and(Tone::Dim, " · ")
         .and(Tone::Plain, format!("{node} of {}", status.chain))
         .and(Tone::Dim, format!(" · {kind}"))
 }

@@ -1,5 +1,6 @@
 //! Summary of a node's state, with one or two sentences per topic.
 
+use mesh30k_api::diagnosis::Severity;
 use mesh30k_api::event_log::{Change, ChangeKind};
 use mesh30k_api::events::EventReport;
 use mesh30k_api::live::LiveState;
@@ -17,7 +18,8 @@ use super::pool::{self, PoolAnswer};
 use super::{AgentCounts, label};
 use crate::diagnosis::checks::{paths, pause};
 
-/// Maximum number of entries in each list of the summary (state changes and proposals).
+/// Maximum number of entries in each list of the summary (state changes, proposals and offline
+/// nodes).
 const NEWEST: usize = 3;
 /// Maximum age of the last block for the ledger to count as in sync. Equal to three block intervals
 /// of an idle chain.
@@ -187,7 +189,10 @@ impl Summary<'_> {
             Topic::Members => ("members", self.must_stay().into_iter().collect()),
             Topic::Control => ("control", status.one_party_label().into_iter().collect()),
             Topic::Health if pause(status).is_some() => ("health", vec!["paused".to_owned()]),
-            Topic::Health => ("health", vec![self.health()]),
+            Topic::Health => (
+                "health",
+                [self.health()].into_iter().chain(self.offline()).collect(),
+            ),
             Topic::Event => (
                 "event",
                 self.last_event()
@@ -447,11 +452,30 @@ impl Summary<'_> {
         let breakers = count(health.breakers.len(), "breaker");
         let open = count(conflicts.open as usize, "conflict");
         let service = match mode {
-            Mode::Full if self.state.status.freezes.is_empty() => "full service".to_owned(),
-            Mode::Full => "a freeze is in force".to_owned(),
+            Mode::Full if !self.state.status.freezes.is_empty() => {
+                "a freeze is in force".to_owned()
+            }
+            Mode::Full if self.state.status.verdict().level == Severity::Fail => {
+                "see the alerts".to_owned()
+            }
+            Mode::Full => "full service".to_owned(),
             _ => format!("mode {mode}"),
         };
         format!("{service}, {breakers} open, {open} open")
+    }
+
+    /// Names the offline nodes of a public network. In a private mesh, an alert names them.
+    fn offline(&self) -> Option<String> {
+        let status = &self.state.status;
+        if status.offline.is_empty() || status.kind.is_membership_closed() {
+            return None;
+        }
+        let named = status.offline.iter().take(NEWEST);
+        let mut names: Vec<String> = named.map(|node| format!("node {node}")).collect();
+        if status.offline.len() > NEWEST {
+            names.push(format!("{} more", status.offline.len() - NEWEST));
+        }
+        Some(format!("offline: {}", names.join(", ")))
     }
 
     /// Lists the best supported unsettled proposals.

@@ -9,6 +9,13 @@ groups:
         annotations:
           summary: The node is not responding.
           runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshnodedown"
+      - alert: MeshUnhealthy
+        expr: mesh30k_health_level == 4
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The node's status reports a failure.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshunhealthy"
       - alert: MeshLedgerStalled
         expr: changes(mesh30k_ledger_final_height[3m]) == 0
         for: 2m

@@ -15,6 +15,18 @@ tests:
               runbook_url: /guides/monitoring.html#meshnodedown
   - interval: 1m
     input_series:
+      - { series: 'mesh30k_health_level', values: 0x29 3x29 4x59 }
+    alert_rule_test:
+      - { alertname: MeshUnhealthy, eval_time: 59m }
+      - alertname: MeshUnhealthy
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: The node's status reports a failure.
+              runbook_url: /guides/monitoring.html#meshunhealthy
+  - interval: 1m
+    input_series:
       - { series: 'mesh30k_ledger_final_height', values: 0+12x59 708x59 }
     alert_rule_test:
       - { alertname: MeshLedgerStalled, eval_time: 59m }

@@ -75,6 +75,7 @@ pub mod transactions;
 pub mod trends;
 pub mod tuning;
 pub mod validators;
+pub mod verdict;
 pub mod wait;
 pub mod work;
 

@@ -134,6 +134,18 @@ impl SliSet {
 }
 
 impl SliRow {
+    /// Returns whether there are enough samples that a single bad one does not miss the target. A
+    /// 99 % target needs 100 samples, and a 95th percentile needs 20.
+    pub const fn is_conclusive(&self) -> bool {
+        const ALL_PPM: u64 = 1_000_000;
+        let tolerated_ppm = match self.unit {
+            SliUnit::Ms => ALL_PPM / 20,
+            SliUnit::Ppm if self.at_least => ALL_PPM.saturating_sub(self.target),
+            SliUnit::Ppm => self.target,
+        };
+        self.samples.saturating_mul(tolerated_ppm) >= ALL_PPM
+    }
+
     /// Computes an SLI from `counts` and compares it with its target.
     pub fn new(sli: Sli, counts: &Counts) -> Self {
         let label = match sli {

@@ -10,6 +10,7 @@ use crate::diagnosis::Finding;
 use crate::freezes::FreezeRow;
 use crate::health::HealthReport;
 use crate::report::SliSet;
+use crate::verdict::Verdict;
 
 /// Response of `GET /v1/status`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -102,6 +103,13 @@ pub struct Status {
     /// Description of the simulated network delays on a testnet node. Empty if the node adds no
     /// delays.
     pub replay: String,
+    /// The node's health, which summarises `alerts`. Only a node of release 0.1 sends none.
+    #[serde(default)]
+    pub verdict: Option<Verdict>,
+    /// The nodes that this node knows to be offline, at most 256. A volunteer among them raises no
+    /// alert.
+    #[serde(default)]
+    pub offline: Vec<NodeId>,
     /// Active alerts with suggested actions, most severe first. Empty if the node is healthy.
     #[serde(default)]
     pub alerts: Vec<Finding>,
@@ -133,6 +141,11 @@ pub struct VersionRow {
 }
 
 impl Status {
+    /// Returns the node's verdict, or computes it if the node sent none.
+    pub fn verdict(&self) -> Verdict {
+        self.verdict.clone().unwrap_or_else(|| Verdict::of(self))
+    }
+
     /// Returns the time on the validators' clocks, as far as the node knows it.
     pub const fn mesh_time(&self) -> TimeMs {
         TimeMs(self.clock.0.saturating_add_signed(self.mesh_offset_ms))

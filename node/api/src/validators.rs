@@ -128,4 +128,9 @@ pub struct ValidatorRow {
     /// End of the validator's term, after which it serves until a successor is seated. Absent in a
     /// private mesh.
     pub term_ends: Option<TimeMs>,
+    /// Number of consecutive blocks, up to the last, for which the queried node has seen no vote of
+    /// this validator. The count restarts with the node and with each epoch. A node that is not a
+    /// validator sees only the votes that made the quorum.
+    #[serde(default)]
+    pub missed_blocks: u64,
 }

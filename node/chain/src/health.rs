@@ -222,6 +222,30 @@ impl ChainHealth {
         })
     }
 
+    /// Returns the time since the last final block in ms, if that is longer than three idle block
+    /// intervals. Unlike [`Self::stalled`], it gives no cause, and nothing waits because of it.
+    pub fn silence_ms(&self) -> Option<u64> {
+        let still_ms = self.0.reader.still_ms();
+        (still_ms > NO_PROGRESS_MS).then_some(still_ms)
+    }
+
+    /// Returns the number of consecutive blocks, up to the last, for which this node has seen no
+    /// vote of `validator`.
+    pub fn missed_blocks(&self, validator: NodeId) -> u64 {
+        match self.0.role.validator() {
+            // A validator also sees late votes, but assumes that it votes itself.
+            Some(side) if self.0.silent.load().is_none() => side.vote_tracker().streak(validator),
+            _ => self.0.role.certified_votes().streak(validator),
+        }
+    }
+
+    /// Returns the validators that have signed no recent certificate. That alone is no fault,
+    /// because the votes of a distant validator may always arrive after the quorum.
+    pub fn absent_from_certificates(&self) -> Vec<NodeId> {
+        let missed = self.0.role.certified_votes().missed();
+        missed.into_iter().map(|(node, _)| node).collect()
+    }
+
     /// Returns one diagnostic message for each validator whose votes are missing.
     pub fn missing_votes(&self) -> Vec<String> {
         let missed = self

@@ -84,6 +84,8 @@ impl Replication {
         log_outcomes(stored, transactions);
         self.0.transactions.on_final(stored, transactions);
         self.0.role.set_last_proposer(stored.block.header.proposer);
+        let validators = self.0.reader.shared_roster().validators();
+        self.0.role.on_certificate(&stored.certificate, &validators);
         self.follow_topology(changes);
 
         let header = stored.block.header;

@@ -1,16 +1,18 @@
 //! This node's role in the current epoch: validator or observer.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_chain_core::{Core, SharedCore};
 use mesh30k_consensus::raft::Group;
 use mesh30k_consensus::storage::blocking::is_disk_stalled;
-use mesh30k_ledger::finality::Header;
+use mesh30k_ledger::finality::{Certificate, Header};
 use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::clock;
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::raft::RaftRuntime;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::validator::missed_votes::MissedVoteTracker;
@@ -54,6 +56,8 @@ struct Inner {
     validator: watch::Sender<Option<Arc<ValidatorSide>>>,
     /// The proposer of the last final block, which is probably the current leader.
     proposer: AtomicU64,
+    /// The votes that are missing from this epoch's certificates.
+    certified_votes: Mutex<MissedVoteTracker>,
 }
 
 impl ConsensusRole {
@@ -61,6 +65,7 @@ impl ConsensusRole {
         Self(Arc::new(Inner {
             validator: watch::Sender::new(None),
             proposer: AtomicU64::new(0),
+            certified_votes: Mutex::default(),
             disk,
         }))
     }
@@ -79,6 +84,20 @@ impl ConsensusRole {
             side.shared.core().set_read_only(self.0.disk.is_read_only());
         }
         self.0.validator.send_replace(side.map(Arc::new));
+        *self.certified_votes() = MissedVoteTracker::default();
+    }
+
+    pub(crate) fn certified_votes(&self) -> MutexGuard<'_, MissedVoteTracker> {
+        self.0.certified_votes.lock()
+    }
+
+    /// Records which of the validators have signed a final block.
+    pub(crate) fn on_certificate(&self, certificate: &Certificate, validators: &BTreeSet<NodeId>) {
+        let mut tracker = self.certified_votes();
+        tracker.on_final(clock::monotonic(), validators.iter().copied());
+        for signed in &certificate.signatures {
+            tracker.on_vote(signed.node);
+        }
     }
 
     /// Sets the validator core's read-only mode. Has no effect on an observer, which checks the

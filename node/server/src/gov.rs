@@ -93,6 +93,7 @@ async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnsw
             .collect()
     };
 
+    let health = state.ledger().health();
     let answer = state.ledger().reader().read(|state| {
         let now = query::validator_set(state)?;
         let next = query::next_validator_set(state)?;
@@ -114,6 +115,7 @@ async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnsw
                     .unwrap_or_default(),
                 bonded_uftns,
                 term_ends: query::validator_term(state, seat.node)?.and_then(|term| term.until),
+                missed_blocks: health.missed_blocks(seat.node),
             })
         };
 

@@ -4,6 +4,7 @@
 
 pub(crate) mod hub_status;
 mod offenders;
+mod offline;
 mod one_party;
 mod readiness;
 pub(crate) mod sampler;
@@ -20,6 +21,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use mesh30k_api::members::MemberRow;
 use mesh30k_api::status::{AddressRow, DiskRow, Paths, ProtocolRow, Reachability, Status};
+use mesh30k_api::verdict::Verdict;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
@@ -83,11 +85,13 @@ fn warning_sentences(slow_disk: Option<String>, others: &[ReportedProblem]) -> V
 pub(super) async fn metrics(
     State(state): State<ApiState>,
 ) -> Result<UseApi<Response, String>, ApiError> {
+    let status = current_status(&state);
+    state.metrics().health_level.set(status.verdict().metric());
     state
         .metrics()
         .conduct
         .offenders
-        .set(i64::try_from(offenders(&state).len()).unwrap_or(i64::MAX));
+        .set(i64::try_from(status.offenders.len()).unwrap_or(i64::MAX));
     if let Ok(member) = state.member() {
         member.tasks.update_pool_metrics().await;
     }
@@ -131,7 +135,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         .unwrap_or_default();
     let usage = state.usage().monthly();
 
-    let status = Status {
+    let mut status = Status {
         version: control.version().release.to_string(),
         chain: context.chain.to_string(),
         genesis: context.genesis,
@@ -194,6 +198,8 @@ pub(super) fn current_status(state: &ApiState) -> Status {
             .map(|member| member.mesh.sectors().slis().store().shown())
             .unwrap_or_default(),
         replay: state.replay().to_owned(),
+        verdict: None,
+        offline: offline::all(state, &members),
         alerts: Vec::new(),
         not_ready: sentences(&alert_inputs.not_ready),
         warnings: warning_sentences(alert_inputs.slow_disk.clone(), &alert_inputs.warnings),
@@ -204,10 +210,9 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         peak_rss_kib: memory_kib(std::process::id(), Memory::PeakResident).ok(),
     };
 
-    Status {
-        alerts: alerts(&status, &alert_inputs),
-        ..status
-    }
+    status.alerts = alerts(&status, &alert_inputs);
+    status.verdict = Some(Verdict::of(&status));
+    status
 }
 
 fn role(state: &ApiState, is_validator: bool) -> &'static str {

@@ -19,6 +19,10 @@ fn status_and_doctor_explain_problems() {
         "status",
         "$ mesh30k thaw --scope global --reason WHY",
     );
+    let doctor = shell.run(&["doctor"]).stdout;
+    assert!(doctor.contains("The node's status: Frozen"), "{doctor}");
+    let metrics = mesh.api(1).text("/metrics").unwrap();
+    assert!(metrics.contains("\nmesh30k_health_level 3\n"), "{metrics}");
     assert_eq!(
         shell.run(&["status", "--watch"]).code,
         Some(2),

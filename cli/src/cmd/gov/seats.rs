@@ -129,7 +129,9 @@ pub(super) fn operators(session: &Session) -> Result<Output> {
 }
 
 pub(super) fn validators(session: &Session) -> Result<Output> {
-    let answer = session.client()?.validators()?;
+    let client = session.client()?;
+    let answer = client.validators()?;
+    let status = client.status()?;
     let mut out = Output::new(&answer);
     let size = count(answer.validators.len(), "validator");
     out.line(format!(
@@ -143,6 +145,7 @@ pub(super) fn validators(session: &Session) -> Result<Output> {
             let key = row.validator_key.to_string();
             vec![
                 row.node.to_string(),
+                row.missed_blocks.to_string(),
                 row.account.to_string(),
                 bonded,
                 or_dash(row.term_ends.map(utc)),
@@ -150,16 +153,46 @@ pub(super) fn validators(session: &Session) -> Result<Output> {
             ]
         });
         out.table(
-            &["node", "account", "bonded", "term ends", "validator key"],
-            &[0, 2],
+            &[
+                "node",
+                "missed blocks",
+                "account",
+                "bonded",
+                "term ends",
+                "validator key",
+            ],
+            &[0, 1, 3],
             cells.collect(),
         );
     } else {
-        let cells = answer
-            .validators
-            .iter()
-            .map(|row| vec![session.node_label(row.node), row.validator_key.to_string()]);
-        out.table(&["member", "validator key"], &[], cells.collect());
+        let cells = answer.validators.iter().map(|row| {
+            vec![
+                session.node_label(row.node),
+                row.missed_blocks.to_string(),
+                row.validator_key.to_string(),
+            ]
+        });
+        out.table(
+            &["member", "missed blocks", "validator key"],
+            &[1],
+            cells.collect(),
+        );
+    }
+
+    for row in &answer.validators {
+        if status.offline.contains(&row.node) {
+            out.line(format!(
+                "validator {} is offline",
+                session.node_label(row.node)
+            ));
+        }
+    }
+    let has_misses = answer.validators.iter().any(|row| row.missed_blocks > 0);
+    if has_misses && status.role != "validator" {
+        out.note(
+            "This node sees only the votes that made the quorum, so a distant validator may seem \
+             to miss blocks.",
+        );
     }
 
     let changing = answer

@@ -2,7 +2,7 @@
 //!
 //! A certificate needs only a quorum of votes, so certificates do not reveal that one validator has
 //! stopped signing. Only the other validators receive every vote, so they track which votes are
-//! missing.
+//! missing. Any other node can track only the certificates, and needs a second sign of a fault.
 //!
 //! A validator with a slow disk or link may see every block become final before it can vote. It
 //! then tells the others so, and they do not report it.
@@ -14,8 +14,9 @@ use parking_lot::MutexGuard;
 
 use crate::role::ValidatorSide;
 
-/// Minimum number of consecutive missed votes before a validator is reported.
-const MISSED_BLOCKS: u64 = 8;
+/// Minimum number of consecutive missed votes before a validator is reported. An idle chain makes
+/// these blocks in 15 s.
+const MISSED_BLOCKS: u64 = 3;
 /// Minimum duration of a streak of missed votes before a validator is reported, in ms.
 pub(crate) const MISSED_MS: u64 = 10_000;
 
@@ -48,6 +49,11 @@ impl MissedVoteTracker {
             gap.blocks = gap.blocks.saturating_add(1);
             gap.last = now;
         }
+    }
+
+    /// Returns the length of a validator's current streak, however short it is.
+    pub(crate) fn streak(&self, node: NodeId) -> u64 {
+        self.0.get(&node).map_or(0, |gap| gap.blocks)
     }
 
     /// Returns the validators that are not voting, each with its number of missed blocks.
@@ -86,6 +92,7 @@ mod tests {
             call.on_final(TimeMs(n * MISSED_MS), [silent, late]);
         }
         assert_eq!(call.missed(), [(silent, 102)]);
+        assert_eq!([silent, late].map(|node| call.streak(node)), [102, 2]);
         call.on_vote(silent);
         assert!(call.missed().is_empty());
     }

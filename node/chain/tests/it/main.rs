@@ -421,6 +421,7 @@ async fn validator_stops_signing_when_key_is_duplicated() {
         "{said:?}"
     );
     assert_eq!(mesh.metrics[0].conduct.missed.get(), 1);
+    assert!(fellow.health().missed_blocks(NodeId(4)) >= 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -76,6 +76,8 @@ pub struct Metrics {
     pub blocks_final: IntCounter,
     /// Height of the last final block.
     pub final_height: IntGauge,
+    /// The level of the node's verdict on health. It is set at each scrape.
+    pub health_level: IntGauge,
     /// Number of transactions executed in final blocks.
     pub transactions_final: IntCounter,
     /// Number of transactions rejected, either by this node or during block execution.
@@ -156,6 +158,12 @@ impl Metrics {
                 r,
                 "mesh30k_ledger_final_height",
                 "Height of the last final block.",
+            )?,
+            health_level: gauge(
+                r,
+                "mesh30k_health_level",
+                "The verdict of `mesh30k status`: 0 well, 1 warning, 2 getting ready, 3 frozen, \
+                 4 failure.",
             )?,
             transactions_final: counter(
                 r,

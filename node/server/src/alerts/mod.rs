@@ -48,6 +48,8 @@ pub(super) type ReportedProblem = (Kind, String);
 #[derive(Default)]
 pub(super) struct AlertInputs {
     pub(super) not_ready: Vec<ReportedProblem>,
+    /// The time since the last final block, if even an idle chain would have made several since.
+    pub(super) silence_ms: Option<u64>,
     /// The warning of a slow or hanging disk.
     pub(super) slow_disk: Option<String>,
     pub(super) warnings: Vec<ReportedProblem>,
@@ -176,6 +178,15 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
             .and_then(|expires| network_file(expires, now)),
     );
 
+    let is_stall_explained = all
+        .iter()
+        .any(|alert| matches!(alert.kind, Kind::Behind | Kind::Paused));
+    if let Some(silence_ms) = alert_inputs.silence_ms
+        && !is_stall_explained
+    {
+        all.push(stall(status, silence_ms));
+    }
+
     if let Some(message) = &alert_inputs.slow_disk {
         all.push(slow_disk(message, &all));
     }
@@ -185,6 +196,21 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
         .flat_map(limit_group)
         .map(punctuated)
         .collect()
+}
+
+/// Reports missing blocks long before they make the node unready.
+fn stall(status: &Status, silence_ms: u64) -> Finding {
+    // A new node may be downloading a snapshot.
+    let severity = if status.final_height.0 == 0 {
+        Wait
+    } else {
+        Fail
+    };
+    let cause = format!("this node has seen no new block for {}", SpanMs(silence_ms));
+    severity
+        .of(Kind::Behind, cause)
+        .with_remedy("check that the validators run, and that this node can reach them")
+        .with_command("mesh30k gov info validators")
 }
 
 /// Returns the alert for a slow disk. A slow disk also causes alerts about lost peers and missing

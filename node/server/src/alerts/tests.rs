@@ -236,6 +236,24 @@ fn partition_alert_needs_missing_blocks_and_heartbeats() {
 }
 
 #[test]
+fn missing_blocks_alert_once_and_before_the_node_is_unready() {
+    let early = found(|_, seen, _| seen.silence_ms = Some(16_000));
+    is_only(&early, Fail, "no new block for 16 s");
+
+    let explained = found(|_, seen, _| {
+        seen.silence_ms = Some(61_000);
+        seen.not_ready.push((Kind::Behind, "stalled".into()));
+    });
+    is_only(&explained, Fail, "Stalled");
+
+    let joining = found(|status, seen, _| {
+        status.final_height.0 = 0;
+        seen.silence_ms = Some(16_000);
+    });
+    is_only(&joining, Wait, "no new block");
+}
+
+#[test]
 fn distant_node_is_warned_only_about_a_wrong_clock() {
     let [right, wrong] = [-300_000, -3_000_000].map(|ahead_us| {
         found(|_, seen, _| {

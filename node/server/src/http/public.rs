@@ -26,7 +26,7 @@ use super::connections::{Limits, serve_admitted};
 /// Length of a window of the rate limit.
 const WINDOW_MS: u64 = 60_000;
 /// Maximum number of connections from one address prefix in a window. A view of the status page
-/// takes four.
+/// takes four, and then twelve in each window while its tab is visible.
 const CONNECTIONS_PER_PREFIX: u32 = 240;
 /// Maximum number of address prefixes in a window.
 const PREFIXES_MAX: usize = 65_536;

@@ -321,6 +321,7 @@ impl ApiState {
             .filter(|clock| clock.bound_us.is_finite());
         AlertInputs {
             not_ready: self.not_ready(),
+            silence_ms: self.ledger().health().silence_ms(),
             slow_disk: super::slowness::disk(self),
             warnings: self.warnings(),
             clock_offset_us: clock.map_or(0, |clock| round_us(clock.offset_us)),
@@ -369,16 +370,7 @@ impl ApiState {
         }
 
         let roster = mesh.roster();
-        let sectors = mesh.sectors();
-        let mut down = mesh.health().view().down.clone();
-        down.extend(
-            sectors
-                .registry()
-                .own()
-                .into_iter()
-                .flat_map(|sector| sectors.registry().gone(sector, mesh.now()))
-                .map(|gone| gone.host),
-        );
+        let mut down = super::offline::confirmed(self, mesh);
         let is_self_reported_down = down.remove(&mesh.me());
         down.retain(|node| !self.ledger().reader().shared_roster().may_be_absent(*node));
 
