@@ -1,10 +1,8 @@
-// Header bar: overall health, age of the data and countdown to the next T, with the alert list below it.
+// Header bar: the node's verdict, age of the data and countdown to the next T, with the alert list below it.
 
 import { session } from './client.js';
-import { isMembershipClosed } from './directory.js';
-import { isMissed } from './health.js';
 import { setHealth } from './router.js';
-import { at, commandLine, draw, element, plural, say, span } from './text.js';
+import { at, commandLine, draw, element, say, span } from './text.js';
 
 /** The node counts as unresponsive after this long without a message. */
 const STALE_MS = 5000;
@@ -40,23 +38,6 @@ export function showLost(why, isStarting) {
 /** @returns {Trouble} */
 const outage = (cause, severity) => ({ cause, severity, facts: [], remedy: state ? 'The data below is out of date.' : null, command: null, scope: null });
 
-/** As in `mesh30k status`, a private mesh is not judged by its SLOs, because its members sleep routinely. */
-const missedSlos = () => (!state || isMembershipClosed() ? 0 : state.status.slis.rows.filter(isMissed).length);
-
-/** @param {Trouble[]} troubles Most severe first. */
-function verdict(troubles) {
-  if (!state) return 'Connecting';
-  if (!troubles.length) return missedSlos() ? `${plural(missedSlos(), 'SLO')} missed` : 'Healthy';
-  const [{ severity, scope }] = troubles;
-  const alike = troubles.filter((trouble) => trouble.severity === severity).length;
-  /** @type {Record<Trouble['severity'], string>} */
-  const words = {
-    fail: plural(alike, 'failure'), frozen: scope === 'global' ? 'Frozen' : 'Partly frozen', wait: 'Not ready yet', warn: plural(alike, 'warning'),
-    ok: 'Healthy',
-  };
-  return words[severity];
-}
-
 /** Returns true during the quiet window around T. */
 export const isQuiet = () => isStill;
 
@@ -73,11 +54,12 @@ function tick() {
   if (isStill && age > TICK_MS) return;
   const silence = lost ?? (age > STALE_MS ? outage(`No update from the node for ${span(age / 1000)}.`, 'fail') : null);
   const troubles = silence ? [silence] : state?.status.alerts ?? [];
-  const words = silence ? (silence.severity === 'wait' ? 'Starting' : 'No response') : verdict(troubles);
+  const { level, summary } = silence ? { level: silence.severity, summary: silence.severity === 'wait' ? 'Starting' : 'No response' }
+    : state?.status.verdict ?? { level: 'wait', summary: 'Connecting' };
   say(at('news').firstChild, state ? (age < 1500 ? 'now' : `${span(age / 1000)} ago`) : '–');
-  say(at('health'), words);
-  setHealth(words);
-  at('health').dataset.severity = troubles[0]?.severity ?? (!state ? 'wait' : missedSlos() ? 'warn' : 'none');
+  say(at('health'), summary);
+  setHealth(summary);
+  at('health').dataset.severity = level === 'ok' ? 'none' : level;
   document.body.toggleAttribute('data-stale', Boolean(silence));
   list(troubles);
 }

@@ -10,13 +10,15 @@ const words = (name) => name.replaceAll('_', ' ');
 const mode = (name) => (name === 'full' ? 'full service' : words(name));
 
 /** @param {Api['LiveState']} news */
-export function show({ status: { conflicts, freezes, health, slis: figures }, event_log: eventLog }) {
+export function show({ status: { conflicts, freezes, health, offline, slis: figures, verdict }, event_log: eventLog }) {
   const breakers = health.breakers.map(({ scope, state }) => `${scopeName(scope)} ${words(state)}`);
+  // The mode only restricts mesh-wide events, and is always `full` in a private mesh. It must not contradict an alert.
+  const hidesMode = health.mode === 'full' && (isMembershipClosed() || verdict?.level !== 'ok');
   facts(at('health-facts'), [
-    ['Mode', freezes.length && health.mode === 'full' ? null : mode(health.mode ?? 'forming')],
+    ['Mode', hidesMode ? null : mode(health.mode ?? 'forming')],
     ['Frozen', some(freezes.map(({ scope }) => scopeName(scope)))],
     ['Tripped circuit breakers', some(breakers) || 'none'],
-    ['Confirmed down', nodes(health.down) || 'none'],
+    ['Offline', nodes(offline) || 'none'],
     ['Conflicts', conflicts.logged ? `${count(conflicts.open)} open of ${count(conflicts.logged)}` : 'none'],
     ['In quarantine', conflicts.quarantined ? plural(conflicts.quarantined, 'agent') : null],
   ]);
@@ -48,9 +50,6 @@ function change({ at: time, kind, subject, state, reason, is_warning: isWarning 
  * @param {Api['SliRow']} row
  */
 const isEarly = ({ unit, target, at_least: isFloor, samples }) => samples < (unit === 'ms' ? 20 : 1e6 / (isFloor ? 1e6 - target : target));
-
-/** @param {Api['SliRow']} row */
-export const isMissed = (row) => row.met === false && !isEarly(row);
 
 /** Formats parts per million. Rounds in the unfavourable direction, so that a near miss never appears to meet the target. */
 function share(ppm, isFloor) {

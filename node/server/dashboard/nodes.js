@@ -9,15 +9,15 @@ import { TOTAL_METHOD, at, count, country, date, draw, emissions, energy, facts,
 
 /** The number of rows in a full page of `/v1/mesh/nodes`. */
 const PAGE = 16;
-/** `/v1/mesh/nodes` contacts every node that it lists, so a page is loaded once per visit. */
-const intervalMs = () => (isMembershipClosed() ? 2000 : Infinity);
+/** `/v1/mesh/nodes` contacts every node that it lists, so it is polled less often. */
+const intervalMs = () => (isMembershipClosed() ? 2000 : 5000);
 
 const reach = (row) => (row.is_reachable ? 'direct' : 'behind NAT');
 
 /** @param {Api['MemberRow']} row */
 const memberState = (row) => (row.is_leaving ? { text: 'leaving', severity: 'warn' } : row.is_online ? { text: 'online', severity: 'none' } : { text: 'offline', severity: row.must_stay ? 'fail' : 'wait' });
-/** @param {Api['NodeRow']} row */
-const nodeState = (row) => (row.version ? { text: 'online', severity: 'none' } : { text: 'no answer', severity: 'warn' });
+/** It is normal for a volunteer to be offline. @param {Api['NodeRow']} row */
+const nodeState = (row) => (row.version ? { text: 'online', severity: 'none' } : { text: 'offline', severity: validators.includes(row.node) ? 'warn' : 'wait' });
 /** @param {Api['MemberRow']} row */
 const roles = (row) => [row.is_operator && 'operator', row.is_validator && 'validator'].filter(Boolean).join(', ') || 'member';
 

@@ -35,9 +35,9 @@ export function show() {
 }
 
 /** @param {Api['Status']} status */
-function showNodes({ must_stay: mustStay, peers, health }) {
+function showNodes({ must_stay: mustStay, peers, offline }) {
   if (!isMembershipClosed()) {
-    return tile('nodes-tile', count(peers + 1), health.down.length ? `connected, ${count(health.down.length)} down` : 'connected, including this one');
+    return tile('nodes-tile', count(peers + 1), offline.length ? `connected, ${count(offline.length)} offline` : 'connected, including this one');
   }
   const online = members.length ? `${members.filter((member) => member.is_online).length} of ${members.length}` : '–';
   tile('nodes-tile', online, mustStay.length ? `${mustStay.join(' and ')} must stay online` : 'online');

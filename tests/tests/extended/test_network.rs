@@ -151,6 +151,8 @@ fn check_public_port(address: &str, join: &str) {
     let label_in_file = r#""run_by_one_party": true"#;
     for (request, wanted) in [
         ("GET /", [LABEL, join]),
+        ("GET /", ["The chain is running", r#"data-live="true""#]),
+        ("GET /heartbeat.txt", ["200 OK", "no-cache"]),
         ("GET /network.json", [label_in_file, r#""edition": 2"#]),
     ] {
         wait_until(request, OUTCOME_TIMEOUT, || {

@@ -1,7 +1,8 @@
-//! Generates a static public status page from one node's view of the network.
+//! Generates the public status page from one node's view of the network.
 
 mod histogram;
 mod html;
+pub(crate) mod live;
 mod offers;
 mod snapshot;
 
@@ -9,6 +10,7 @@ use anyhow::Result;
 use mesh30k_api::proposals::{ProposalPage, ProposalsQuery};
 use mesh30k_api::routes;
 use mesh30k_api::status::Status;
+use mesh30k_api::verdict::Verdict;
 use mesh30k_client::ApiClient;
 use mesh30k_home::config::NetworkFile;
 
@@ -18,6 +20,7 @@ use super::mirrors::Mirror;
 /// The dashboard's style sheet. Its first rule defines the colours and font.
 const NODE_STYLE: &str = include_str!("../../dashboard/style.css");
 const ICON: &str = include_str!("../../dashboard/icon.svg");
+const INDEX: &str = "index.html";
 const PROPOSALS_SHOWN: usize = 5;
 /// Marker that identifies a generated page. An `index.html` without it is never overwritten.
 pub const MARK: &str = "content=\"mesh30k network page\"";
@@ -30,6 +33,18 @@ pub fn files(
     network: Option<NetworkFile>,
     mirrors: &[Mirror],
 ) -> Result<[(&'static str, String); 4]> {
+    let index = gather(client, status, network, mirrors)?.render();
+    let [style, script, icon] = assets();
+    Ok([style, script, icon, (INDEX, index)])
+}
+
+/// Asks the node for everything that the page shows. The node asks all other nodes.
+fn gather(
+    client: &ApiClient,
+    status: Status,
+    network: Option<NetworkFile>,
+    mirrors: &[Mirror],
+) -> Result<Snapshot> {
     let mut join_urls: Vec<String> = mirrors
         .iter()
         .map(|mirror| mirror.join_url.clone())
@@ -38,7 +53,9 @@ pub fn files(
     if join_urls.is_empty() {
         join_urls.extend(network.as_ref().and_then(NetworkFile::join_url));
     }
-    let snapshot = Snapshot {
+    Ok(Snapshot {
+        verdict: Verdict::of_network(&status),
+        is_live: false,
         join_urls,
         network,
         status,
@@ -52,18 +69,20 @@ pub fn files(
             .collect(),
         report: client.call(routes::REPORT)?,
         proposals: proposals(client)?,
-    };
+    })
+}
+
+fn assets() -> [(&'static str, String); 3] {
     let style = [
         NODE_STYLE.split_inclusive('}').next().unwrap_or_default(),
         include_str!("page/network.css"),
     ]
     .join("\n");
-    Ok([
+    [
         ("network.css", style),
         ("network.js", include_str!("page/network.js").to_owned()),
         ("network.svg", ICON.to_owned()),
-        ("index.html", snapshot.render()),
-    ])
+    ]
 }
 
 /// Fetches the best supported unsettled proposals, or the newest ones if all are settled.

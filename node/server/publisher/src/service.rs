@@ -34,7 +34,7 @@ use mesh30k_terminal::{UsageError, note, sentence};
 
 use super::host::{Host, set_pages};
 use super::mirrors::{self, Mirror};
-use super::page;
+use super::page::live::LivePage;
 use super::proof::operators_proof;
 use super::seat_token::SeatToken;
 
@@ -54,6 +54,7 @@ struct Publisher {
     client: ApiClient,
     folder: PathBuf,
     files: PublicFiles,
+    page: LivePage,
     /// The edition that is served.
     network: NetworkFile,
     /// The validators' addresses, which are served with it.
@@ -155,6 +156,7 @@ impl Publisher {
         let listener = bind(PUBLISH_KEY, address)?;
         let files = PublicFiles::default();
         let publisher = Self {
+            page: LivePage::start(&client, files.clone())?,
             client,
             folder,
             files,
@@ -210,6 +212,12 @@ impl Publisher {
                     .context("cannot list the validators in the network file"),
             );
 
+            outcomes.push(
+                self.page
+                    .correct_nodes(&self.client)
+                    .context("cannot update the nodes on the status page"),
+            );
+
             let now = monotonic();
             if now < refresh_at {
                 continue;
@@ -222,7 +230,8 @@ impl Publisher {
                     .context("cannot renew the network file"),
             );
             outcomes.push(
-                self.render_page(&mirrors)
+                self.page
+                    .regenerate(&self.client, self.network.clone(), &mirrors)
                     .context("cannot update the status page"),
             );
 
@@ -238,18 +247,6 @@ impl Publisher {
 
     fn key(&self) -> Result<SecretKey> {
         account_key(&self.folder)
-    }
-
-    fn render_page(&self, mirrors: &[Mirror]) -> Result<()> {
-        for (name, text) in page::files(
-            &self.client,
-            self.client.status()?,
-            Some(self.network.clone()),
-            mirrors,
-        )? {
-            self.files.insert(name, text);
-        }
-        Ok(())
     }
 
     fn update_contacts(&mut self) -> Result<()> {

@@ -3,10 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh30k_api::diagnosis::Severity;
 use mesh30k_api::nodes::NodeRow;
 use mesh30k_api::proposals::{ProposalPage, ProposalRow, status_word};
 use mesh30k_api::report::SliReport;
 use mesh30k_api::status::Status;
+use mesh30k_api::verdict::Verdict;
 use mesh30k_home::config::NetworkFile;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_terminal::{from_now, grouped, or_dash, percent, utc};
@@ -15,15 +17,15 @@ use mesh30k_text::CommandLine;
 use super::histogram;
 use super::html::{Html, hint, html, panel};
 
-/// Maximum age of the last block in a healthy chain. An older block means that the chain has
-/// stalled or the node is disconnected.
-const BLOCK_AGE_MAX_MS: u64 = 60_000;
 /// Maximum number of node groups in a chart. Version strings are self-reported, so there could be
 /// any number of groups.
 const GROUPS_SHOWN: usize = 6;
 
 pub(super) struct Snapshot {
     pub(super) status: Status,
+    pub(super) verdict: Verdict,
+    /// Whether a node serves the page, with a heartbeat beside it.
+    pub(super) is_live: bool,
     pub(super) network: Option<NetworkFile>,
     pub(super) join_urls: Vec<String>,
     /// The panels of the models, the programs and the work.
@@ -44,7 +46,7 @@ impl Snapshot {
         let versions = self.nodes_by(|node| node.version.as_deref().unwrap_or("unknown"));
         let nodes = html!(
             "<h3>By reachability</h3>{}<h3>By version</h3>{}",
-            self.nodes_by(|node| node.reach()),
+            self.nodes_by(reach),
             versions
         );
 
@@ -72,6 +74,7 @@ impl Snapshot {
             status.replay,
             self.offers,
             self.introduction().unwrap_or_default(),
+            self.is_live,
         );
         page.0
     }
@@ -105,29 +108,16 @@ impl Snapshot {
     }
 
     fn verdict(&self) -> Html {
-        let status = &self.status;
-        let (kind, words) = if status.halted.is_some() {
-            ("bad", "The chain has halted on this node".to_owned())
-        } else if status.clock.0.saturating_sub(status.final_time.0) > BLOCK_AGE_MAX_MS {
-            ("bad", "This node sees no new blocks".to_owned())
-        } else if let Some(freeze) = status.freezes.first() {
-            (
-                "frozen",
-                format!(
-                    "Frozen: {} until {}, “{}”",
-                    freeze.scope,
-                    utc(freeze.until),
-                    freeze.reason
-                ),
-            )
-        } else {
-            ("good", "The chain is running".to_owned())
+        let kind = match self.verdict.level {
+            Severity::Ok => "good",
+            Severity::Warn | Severity::Wait => "warn",
+            Severity::Frozen => "frozen",
+            Severity::Fail => "bad",
         };
-
         html!(
             r#"<p id="verdict" class="{}" role="status">{}</p>"#,
             kind,
-            words
+            self.verdict.summary
         )
     }
 
@@ -221,10 +211,12 @@ impl Snapshot {
 
     fn directory(&self) -> Html {
         let rows = self.nodes.iter().map(|node| {
+            let is_validator = self.validators.contains(&node.node);
+            let is_fault = is_validator && node.version.is_none();
             html!(
                 r#"<tr data-node="{0}" data-names="{1} {2}"><th scope="row">{0} <small>{3}</small><td class="{4}">{5}<td>{6}<td>{7}<td>{8}<td>{9}"#,
-                node.node, node.peer_id, node.account, if self.validators.contains(&node.node) { "validator" } else { "" },
-                presence(node), node.reach(), or_dash(node.version.as_ref()), node.region, or_dash(node.sector), node.agents,
+                node.node, node.peer_id, node.account, if is_validator { "validator" } else { "" },
+                if is_fault { "bad" } else { presence(node) }, reach(node), or_dash(node.version.as_ref()), node.region, or_dash(node.sector), node.agents,
             )
         });
 
@@ -259,8 +251,9 @@ impl Snapshot {
             hint("Excludes data from nodes that did not respond.")
         };
         html!(
-            r#"<dl class="facts">{}</dl>{}"#,
+            r#"<dl class="facts">{}</dl>{}{}"#,
             rows.collect::<Html>(),
+            hint("Availability excludes volunteers while they are offline."),
             gap
         )
     }
@@ -313,11 +306,20 @@ fn vote(row: &ProposalRow, now: TimeMs) -> Html {
     )
 }
 
+/// It is normal for a volunteer to be offline.
 const fn presence(node: &NodeRow) -> &'static str {
     if node.version.is_some() {
         "good"
     } else {
-        "bad"
+        "quiet"
+    }
+}
+
+const fn reach(node: &NodeRow) -> &str {
+    if node.version.is_some() {
+        node.reach()
+    } else {
+        "offline"
     }
 }
 
