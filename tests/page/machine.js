@@ -1,4 +1,4 @@
-// Helpers that run one member of a private mesh, with the commands that a user types.
+// Helpers that run one node, with the commands that a user types.
 
 import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
@@ -17,9 +17,12 @@ export async function freePort() {
   return port;
 }
 
-/** Starts a node with `words` (`init MESH` or `join TOKEN`) in a new home directory, and waits until it is ready. */
+/**
+ * Starts a node with `words` (`init`, `network launch` or `join`) in a new home directory, and waits until it is ready.
+ * `name` is null on a public network, whose nodes have none.
+ */
 export async function machine(program, name, words, settings = {}) {
-  const home = mkdtempSync(`${tmpdir()}/mesh30k-${name}-`);
+  const home = mkdtempSync(`${tmpdir()}/mesh30k-${name ?? 'node'}-`);
   const env = { PATH: process.env.PATH, HOME: home, ...settings };
   const children = [];
   const start = (...args) => children[children.push(spawn(program, args, { env, cwd: home, stdio: ['pipe', 'pipe', 'pipe'] })) - 1];
@@ -37,9 +40,20 @@ export async function machine(program, name, words, settings = {}) {
   process.on('exit', end);
 
   const api = `127.0.0.1:${await freePort()}`;
-  const node = start(...words, '--name', name, '--region', 'KE', '--listen', `/ip4/127.0.0.1/tcp/${await freePort()}`, '--api-listen', api);
+  const flags = ['--listen', `/ip4/127.0.0.1/tcp/${await freePort()}`, '--api-listen', api];
+  let node = start(...words, ...(name ? ['--name', name] : []), '--region', 'KE', ...flags);
   let said = '';
   for (const stream of [node.stdout, node.stderr]) stream.on('data', (text) => { said += text; });
   await eventually(() => assert.match(said, /Ctrl-C stops the node/));
-  return { api: `http://${api}`, home, start, run, runWith, end, login: async (...flags) => JSON.parse(await run('--json', 'dashboard', ...flags)).url };
+
+  async function kill() {
+    node.kill('SIGKILL');
+    await once(node, 'exit');
+  }
+  /** Starts the node again, and does not wait, because it may need other nodes to become ready. */
+  function restart() {
+    node = start(...(words[0] === 'network' ? words : ['join']), ...flags);
+    for (const stream of [node.stdout, node.stderr]) stream.resume();
+  }
+  return { api: `http://${api}`, home, said, kill, restart, start, run, runWith, end, login: async (...flags) => JSON.parse(await run('--json', 'dashboard', ...flags)).url };
 }

@@ -53,6 +53,12 @@ fn page_of_a_large_task_stays_responsive() {
 }
 
 #[test]
+#[ignore = "checks timings on four networks: `make soak ARGS=dashboard::every_view`"]
+fn every_view_shows_a_killed_node_and_its_return_within_30_s() {
+    run_with_own_mesh("health.test.js");
+}
+
+#[test]
 fn models_page_agrees_with_the_servers_logs() {
     run_with_own_mesh("models.test.js");
 }
