@@ -148,7 +148,7 @@ enum Command {
     /// Pause the work in a scope immediately (emergency stop).
     ///
     /// Jobs are paused, and continue after the thaw. Calls to attached agents are ended, and sent
-    /// again after the thaw.
+    /// again after the thaw, unless they must run at most once. Model calls fail.
     ///
     /// No event's action starts, but one that has started runs on. To end it, stop its agent.
     ///

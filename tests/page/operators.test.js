@@ -15,6 +15,7 @@ after(() => browser.close().finally(net.end));
 async function begin(button) {
   await first.getByRole('button', { name: button }).click();
   await shows(first, '#order-effect', /5 agents.*2 operators must sign/);
+  if (button === 'Freeze…') await shows(first, '#order-effect', /Jobs are paused until the thaw/);
   await first.getByLabel('Reason').fill('drill');
   await shows(first, '#order-said', /1 more must sign/);
   const [download] = await Promise.all([first.waitForEvent('download'), first.click('#order-go')]);

@@ -33,7 +33,8 @@ export const KINDS = {
     title: 'Freeze',
     fields: ['scope', 'reason', 'minutes'],
     isJoint: true,
-    effect: ({ scope, minutes }) => `This halts ${agents(scope)}: no new work starts, and running work is aborted, not paused. The freeze expires in ${span(minutes * 60)}.`,
+    effect: ({ scope, minutes }) => `This halts ${agents(scope)}: no new work starts. Jobs are paused until the thaw. Calls to agents and models are ended. `
+      + `An event’s action that has started runs on. The freeze expires in ${span(minutes * 60)}.`,
     order: ({ scope, reason, minutes }) => ({ freeze: { scope, reason, minutes: number(minutes) } }),
     words: ({ scope, reason, minutes }) => ['freeze', '--scope', scope, ...why(reason), '--duration', `${minutes}m`],
   },
