@@ -142,7 +142,13 @@ test('the signer comes first, and each account has its funds on the ledger', asy
   const name = await page.textContent('#account-sum');
   const own = await factsOf('#account');
   const requested = tasks.filter((task) => task.key === name);
-  assertFigure(own.Available, (await net.get(`/v1/accounts/${owners[name]}`)).balance_uftns, 'own balance');
+  const { balance_uftns: balance } = await net.get(`/v1/accounts/${owners[name]}`);
+  assert.equal(Math.round(parseFloat(own.Available) * 1e6), balance, 'the balance is not rounded');
+  await eventually(async () => {
+    const movements = await rowsOf('#movement-list');
+    assert.equal(Math.round(parseFloat(movements.find((row) => row[2][0] !== '–')[2][0]) * 1e6), balance);
+    assert.ok(movements.some(([, [change]]) => change.startsWith('-')), JSON.stringify(movements));
+  });
   assertFigure(own.Spent, sum(requested, 'cost_uftns'), 'own cost');
   assertFigure(own['Emitted by your tasks'], sum(requested, 'carbon_ug'), 'own emissions');
   assertFigure(own['Saved by your tasks'], saved(requested), 'own savings');

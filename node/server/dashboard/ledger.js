@@ -6,12 +6,15 @@ import { emitted, isUnmetered, showFootprint } from './footprint.js';
 import { poll } from './poll.js';
 import { onRoute, route, setQuery } from './router.js';
 import { table } from './table.js';
-import { amount, at, count, country, date, emissions, facts, mass, plural, say, span, tokens } from './text.js';
+import { amount, at, count, country, date, emissions, exactAmount, facts, mass, plural, say, short, span, tokens } from './text.js';
 
 const PERIODS = { '24h': 'in the last 24 hours', '7d': 'in the last 7 days', all: 'since the genesis' };
+const MOVEMENTS_MAX = 50;
 
 const period = () => Object.keys(PERIODS).find((name) => name === route.query.get('period')) ?? '24h';
 let isComplete = false;
+/** The account that the page shows as the user's. Empty if there is none. */
+let ownAccount = '';
 
 /** Returns the value and the note of a tile that shows the emissions of the last 24 hours. */
 export async function carbonTile() {
@@ -23,7 +26,7 @@ export async function carbonTile() {
   return { value: emitted(total), note: `CO₂e ${bound}, from ${plural(total.parts, 'part')}` };
 }
 
-/** @param {Api['AccountSummary']} row */
+/** @param {{ account: string, node?: number | null }} row */
 function accountName({ account, node }) {
   const key = ownAccounts().find((own) => own.account === account);
   if (key && !isMembershipClosed()) return key.name;
@@ -50,7 +53,7 @@ const showAccounts = table(at('account-list'), {
   ],
   key: (/** @type {Api['AccountSummary']} */ row) => row.account,
   cells: (row) => [
-    nameCell(row), amount(row.balance_uftns), amount(row.staked_uftns),
+    nameCell(row), exactAmount(row.balance_uftns), amount(row.staked_uftns),
     amount(row.requested.total_uftns), amount(row.hosted.base_uftns), workCell(row.requested), workCell(row.hosted),
   ],
 });
@@ -62,7 +65,7 @@ function showOwn(row) {
   const grant = row.account === state?.account?.account && state.account.grant_uftns;
   say(at('account-sum'), accountName(row));
   facts(at('account-funds'), [
-    ['Available', money(row.balance_uftns)],
+    ['Available', isWorkPaid() ? `${exactAmount(row.balance_uftns)} FTNS, including what a payment needs for its fee` : null],
     ['Staked', money(row.staked_uftns)],
     ['Grant for fees', grant ? money(grant) : null],
   ]);
@@ -77,6 +80,35 @@ function showOwn(row) {
     ['Run on your node', row.node ? plural(hosted.parts, 'part') : null],
     ['Emitted on your node', hosted.parts ? emissions(hosted) : null],
   ]);
+}
+
+/** @param {Api['HistoryRow']} row */
+function movementDetails({ reason, transaction }) {
+  if (!transaction) return '';
+  const { id, operation, account, to, memo, succeeded } = transaction;
+  if (!succeeded) return `${operation}, rejected; transaction ${short(id)}`;
+  const party = reason === 'received' ? `from ${accountName({ account })}` : reason === 'sent' && to ? `to ${accountName({ account: to })}` : operation;
+  return `${party}${memo && reason !== 'fee' ? `: ${memo}` : ''}; transaction ${short(id)}`;
+}
+
+const showMovements = table(at('movement-list'), {
+  label: 'Your payments and fees',
+  size: 10,
+  columns: [['Reason'], ['Amount', 'number'], ['Balance', 'number extra'], ['Block', 'number extra']],
+  key: (/** @type {Api['HistoryRow']} */ row) => JSON.stringify(row),
+  cells: (row) => [
+    { text: row.reason ?? 'no payment', note: movementDetails(row) }, `${row.amount_uftns > 0 ? '+' : ''}${exactAmount(row.amount_uftns)}`,
+    typeof row.balance_uftns === 'number' ? exactAmount(row.balance_uftns) : '–', row.height ? count(row.height) : '–',
+  ],
+});
+
+/** Loads the newest movements of the user's money. */
+async function loadMovements() {
+  at('movements').hidden = !ownAccount || !isWorkPaid();
+  if (at('movements').hidden) return;
+  const { rows, next } = await read('/v1/accounts/{id}/history', ownAccount, `?limit=${MOVEMENTS_MAX}`);
+  say(at('movements-sum'), `newest first, in FTNS${next ? '; “mesh30k wallet history” lists older ones' : ''}`);
+  showMovements(rows, ['No money has moved yet.'], ownAccount);
 }
 
 /**
@@ -103,6 +135,7 @@ function render(summary) {
   const rows = candidates.flatMap((candidate) => summary.accounts.filter(({ account }) => account === candidate));
   const own = rows.find(({ requested }) => requested.parts) ?? rows[0];
   at('account').hidden = !own;
+  ownAccount = own?.account ?? '';
   if (own) showOwn(own);
   say(at('accounts-title'), isMembershipClosed() ? 'Members' : 'Accounts');
   const listed = summary.more_accounts ? `the most active requesters and nodes, without ${count(summary.more_accounts)} more` : 'requesters and nodes';
@@ -118,8 +151,9 @@ const refresh = poll(['ledger'], () => (isComplete ? 5000 : 250), async (isCurre
   if (!isCurrent() || asked !== period()) return;
   isComplete = summary.is_complete;
   at('ledger-body').hidden = !isComplete;
-  if (isComplete) render(summary);
-  else say(at('ledger-sum'), 'Still scanning blocks…');
+  if (!isComplete) return say(at('ledger-sum'), 'Still scanning blocks…');
+  render(summary);
+  await loadMovements();
 });
 
 /** @param {Api['LiveState']} news */

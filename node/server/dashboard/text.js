@@ -138,6 +138,8 @@ export const minute = (ms) => TIME.format(ms).slice(0, 5);
 
 /** Formats uFTNS as FTNS. Small amounts are never rounded to zero. */
 export const amount = (uftns) => (uftns < 1e6 ? rough : cents)(uftns / 1e6);
+/** Formats uFTNS as FTNS without rounding or separators, so that a command accepts the text. */
+export const exactAmount = (/** @type {number} */ uftns) => (uftns / 1e6).toFixed(6).replace(/0{1,4}$/, '');
 export const tokens = (uftns) => `${amount(uftns)} FTNS`;
 export const price = (uftns) => (uftns ? tokens(uftns) : 'free');
 
