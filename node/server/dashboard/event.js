@@ -16,6 +16,7 @@ const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000,
 const COARSE = [-10000, -5000, 0, 5000, 10000];
 const COARSE_BELOW_PX = 760;
 const BAND_US = 10000;
+const NO_REPORT = 'This node has no report. It forgets its reports when it restarts, although the SLO figures still count those events. Select “Start an event…”, or run:';
 const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
 /** @type {Api['EventReport'][]} */
@@ -50,7 +51,7 @@ function render() {
   at('event-history').hidden = !events.length;
   showList(events, ['']);
   if (!event) {
-    draw(at('event-body'), route.id, () => (route.id ? [] : empty('This node has not started an event yet. Select “Start an event…”, or run:', 'mesh30k event cascade')));
+    draw(at('event-body'), route.id, () => (route.id ? [] : empty(NO_REPORT, 'mesh30k event cascade')));
     return;
   }
   if (!event.is_action) {
