@@ -57,7 +57,7 @@ test('event histogram matches the API', async () => {
   await shows(page, '#order-said', /\d+ agents act .* are expected within 10 ms of T/);
   assert.deepEqual(await net.get('/v1/events'), [], 'a preview must not start an event');
   await page.click('#order-go');
-  await shows(page, '#event-body', /agents acted within 10 ms of T.*\d emulated agents/);
+  await shows(page, '#event-body', /agents acted within 10 ms of T.*\d emulated agents.*may notice a program’s start some milliseconds late/);
   // Late answers may correct the report.
   await eventually(async () => {
     const [{ errors, selected }] = await net.get('/v1/events');

@@ -83,7 +83,7 @@ function headline(event) {
   return element('p', { class: 'headline', 'data-severity': severity(event) },
     element('b', {}, percent(event.on_time, event.selected)),
     element('span', {}, `${count(event.on_time)} of ${plural(event.selected, 'agent')} ${event.switches_context ? 'switched context' : 'acted'} within 10 ms of T.`,
-      element('small', {}, rest && `${rest}. `, 'Each host measured the times on its own clock.')));
+      element('small', {}, rest && `${rest}. `, 'Each host measured the times on its own clock. A busy host may notice a program’s start some milliseconds late.')));
 }
 
 /**
