@@ -10,6 +10,15 @@ use mesh30k_ledger::types::{AccountId, NodeId};
 use crate::exit::UsageError;
 use crate::session::Session;
 
+/// After one of these and the next colon, a message quotes a program or a model server. The
+/// dashboard's `directory.js` has the same list.
+const QUOTE_STARTS: [&str; 4] = [
+    ", the program ",
+    "(stderr",
+    "(HTTP ",
+    " answered with status ",
+];
+
 /// The node, the account and the name of each member. A public network has none.
 #[derive(Default)]
 pub(crate) struct MemberNames(Vec<(NodeId, AccountId, String)>);
@@ -31,13 +40,14 @@ impl MemberNames {
         }
     }
 
-    /// Replaces each member's address and `node N` with its name.
+    /// Replaces each member's address and `node N` with its name, except in a program's own words.
     pub(crate) fn replace_in(&self, text: &str) -> String {
-        let mut text = text.to_owned();
+        let (own, quoted) = text.split_at(quote_start(text).unwrap_or(text.len()));
+        let mut text = own.to_owned();
         for (node, account, name) in &self.0 {
             text = replace_node(&text, *node, name).replace(&account.to_string(), name);
         }
-        text
+        text + quoted
     }
 }
 
@@ -84,6 +94,16 @@ pub(crate) fn nodes_of(session: &Session, owners: &[Owner]) -> Result<BTreeSet<N
     Ok(nodes)
 }
 
+/// Returns the offset from which a message quotes a program or a model server.
+fn quote_start(text: &str) -> Option<usize> {
+    let start = QUOTE_STARTS
+        .iter()
+        .filter_map(|words| text.find(words))
+        .min()?;
+    let (_, rest) = text.split_at(start);
+    Some(start + rest.find(": ")?)
+}
+
 fn replace_node(text: &str, node: NodeId, name: &str) -> String {
     let id = format!("node {node}");
     let mut pieces = text.split(id.as_str());
@@ -99,6 +119,22 @@ fn replace_node(text: &str, node: NodeId, name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn words_of_a_program_stay() {
+        let names = MemberNames(vec![(NodeId(1), AccountId([1; 20]), "ana".to_owned())]);
+        for start in [
+            ", the program exited with code 1",
+            " timed out (stderr",
+            ": the model server failed (HTTP 500)",
+            " answered with status 500",
+        ] {
+            assert_eq!(
+                names.replace_in(&format!("on node 1{start}: bad thing on node 1")),
+                format!("on ana{start}: bad thing on node 1")
+            );
+        }
+    }
 
     #[test]
     fn replaces_only_whole_node_ids() {

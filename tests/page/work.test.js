@@ -152,7 +152,7 @@ test('a cancelled task is retried until it is done', async () => {
 });
 
 test('a first failure is shown while it waits for a busy host, and a cancellation keeps it', async () => {
-  const id = await submit(ana, ['--array', '0-7'], `until [ -e ${signals}/crash-{index} ]; do sleep 0.1; done; echo 'no such file' >&2; exit 9`);
+  const id = await submit(ana, ['--array', '0-7'], `until [ -e ${signals}/crash-{index} ]; do sleep 0.1; done; echo 'no such file on node 1' >&2; exit 9`);
   const running = () => get(`/v1/tasks/${id}/parts?status=running`);
   await eventually(async () => assert.equal((await running()).length, 4));
   const [{ part }] = await running();
@@ -164,13 +164,14 @@ test('a first failure is shown while it waits for a busy host, and a cancellatio
   await shows(page, '#task-counts', /queued \(1 failed once\)$/);
   assert.match(await ana.run('task', 'list'), /1 failed once, \d running/);
   await page.getByRole('link', { name: 'Show its output' }).click();
-  await shows(page, '#tail-stderr pre', /^no such file\n$/);
-  assert.match(await ana.run('task', 'show', id), new RegExp(`^part ${cause}\n {2}\\| no such file$`, 'm'));
+  await shows(page, '#tail-stderr pre', /^no such file on node 1\n$/);
+  assert.match(await ana.run('task', 'show', id), new RegExp(`^part ${cause}\n {2}\\| no such file on node 1$`, 'm'));
+  await shows(page, '#timeline', /exited with code 9: no such file on node 1/);
 
   await page.getByRole('button', { name: 'Cancel task' }).click();
   await shows(page, '#task-badge', /^cancelled$/);
   await shows(page, '#task-counts', /^8 parts: 1 failed,/);
-  await shows(page, '#result-body .block', /^no such file\n$/);
+  await shows(page, '#result-body .block', /^no such file on node 1\n$/);
 });
 
 test("a login can repeat neither another person's job nor one that may reach the network", async () => {

@@ -61,5 +61,19 @@ export function ownAccounts() {
   return state?.account ? [{ account: state.account.account, name: `node ${state.status.node}` }] : [];
 }
 
-/** Replaces node numbers and accounts in the node's messages with member names. */
-export const withNames = (text) => text.replace(/\bnode (\d+)\b/g, (_, node) => nodeName(Number(node))).replace(/\bftns1\w+/g, accountName);
+/** The words after which a message quotes a program or a model server. cli/src/member_names.rs has the same list. */
+const QUOTE_START = /(?:, the program |\(stderr|\(HTTP | answered with status )[^:]*: /;
+
+/**
+ * Rewrites the node's own words in a message. What the message quotes stays as it is.
+ * @param {string} text @param {(own: string) => string} rewrite
+ */
+export function exceptQuotes(text, rewrite) {
+  const quote = text.match(QUOTE_START);
+  const end = quote ? Number(quote.index) + quote[0].length : text.length;
+  return rewrite(text.slice(0, end)) + text.slice(end);
+}
+
+/** Replaces node numbers and accounts in the node's messages with member names. @param {string} text */
+export const withNames = (text) =>
+  exceptQuotes(text, (own) => own.replace(/\bnode (\d+)\b/g, (_, node) => nodeName(Number(node))).replace(/\bftns1\w+/g, accountName));

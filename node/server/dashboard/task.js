@@ -1,7 +1,7 @@
 // Task view: whether a task runs, when it will end, why it waits or has failed, and what it has cost.
 
 import { post, read } from './client.js';
-import { isMembershipClosed, loadMembers, nodeName, withNames } from './directory.js';
+import { exceptQuotes, isMembershipClosed, loadMembers, nodeName, withNames } from './directory.js';
 import { clearOutput, showOutput } from './output.js';
 import { awaitsRetry, describePart, loadPage, partLink, resetTable, runTime, showMachines, showTable } from './parts.js';
 import { poll } from './poll.js';
@@ -205,7 +205,7 @@ function showOverview(task, overview) {
 /** Rewords a timeline entry for a private mesh, where members have names and tasks are free by default. */
 function reword(/** @type {Api['TimelineEntry']} */ entry) {
   if (!isMembershipClosed()) return entry;
-  const detail = entry.detail.replace(/\b[0-9a-f]{64}\b/g, short);
+  const detail = exceptQuotes(entry.detail, (own) => own.replace(/\b[0-9a-f]{64}\b/g, short));
   return { ...entry, stage: entry.stage === 'paid' && Number(task?.bill.cost_uftns) === 0 ? 'recorded' : entry.stage, detail: withNames(detail) };
 }
 
