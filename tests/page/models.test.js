@@ -240,3 +240,11 @@ test('without a login, the page of a private mesh shows no model', async () => {
   assert.doesNotMatch(await visitor.textContent('#advice-title'), /medium/);
   assert.equal(await visitor.isVisible('#ask-form'), false);
 });
+
+test('a revoked login leaves nothing private in its tab', async () => {
+  await page.bringToFront();
+  assert.match(await page.textContent('#ask-answer'), /The answer is/);
+  await ana.run('dashboard', '--logout');
+  await eventually(async () => assert.doesNotMatch(await page.textContent('body'), /The answer is|From paid|medium/));
+  await shows(page, '#login-said', /no longer valid/);
+});

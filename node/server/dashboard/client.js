@@ -4,6 +4,8 @@
 const TOKEN = /[#?&]token=([^&]*)/;
 /** Tabs of different nodes behind one proxy share an origin, so the key includes the path. */
 const KEY = `token ${location.pathname}`;
+/** Holds a refused token during the reload that follows the refusal. */
+const REFUSED_KEY = `refused ${location.pathname}`;
 
 // Move the token out of the URL, which users may share. Avoid a cookie, because browsers send cookies to every port.
 const given = location.hash.match(TOKEN);
@@ -14,15 +16,23 @@ if (given) {
 addEventListener('hashchange', () => TOKEN.test(location.hash) && location.reload());
 
 const token = sessionStorage.getItem(KEY);
+const wasRefused = Boolean(token) && sessionStorage.getItem(REFUSED_KEY) === token;
+sessionStorage.removeItem(REFUSED_KEY);
 
 /** `isRefused` is true once the server has rejected the token. `isLocked` is true if even the live stream requires a login. */
-export const session = { hasToken: Boolean(token), isRefused: false, isLocked: false, onChange() {} };
+export const session = { hasToken: Boolean(token), isRefused: wasRefused, isLocked: false, onChange() {} };
 export const isLoggedIn = () => session.hasToken && !session.isRefused;
 
-/** Stores or removes the token. Reloading the page discards all data that the previous token gave access to. */
+/** Stores a token. Reloading the page discards all data that the previous token gave access to. @param {string} text */
 export function setToken(text) {
-  if (text) sessionStorage.setItem(KEY, text);
-  else sessionStorage.removeItem(KEY);
+  sessionStorage.setItem(KEY, text);
+  location.reload();
+}
+
+/** Revokes the token, and forgets it even if the server cannot be reached. */
+export async function logOut() {
+  sessionStorage.removeItem(KEY);
+  await post('/v1/logout', {}).catch(() => null);
   location.reload();
 }
 
@@ -36,6 +46,17 @@ export class Refusal extends Error {
   }
 }
 
+/** @param {boolean} isStream Whether the server has refused the live stream. */
+function onRefused(isStream) {
+  if (isStream ? session.isLocked : session.isRefused) return;
+  if (token && !session.isRefused) {
+    // Only a reload removes everything that the token has loaded, from the DOM and from memory.
+    sessionStorage.setItem(REFUSED_KEY, token);
+    location.reload();
+  }
+  Object.assign(session, { isRefused: true, isLocked: session.isLocked || isStream }).onChange();
+}
+
 /** Sends a request with the token, and throws unless it succeeds. */
 export async function request(path, options = {}, bearer = token) {
   const headers = { ...options.headers, ...(bearer && { authorization: `Bearer ${bearer}` }) };
@@ -43,10 +64,7 @@ export async function request(path, options = {}, bearer = token) {
     throw new Error('the node is not responding');
   });
   if (answer.ok) return answer;
-  const isStream = path === '/v1/live';
-  if (answer.status === 401 && bearer === token && !(isStream ? session.isLocked : session.isRefused)) {
-    Object.assign(session, { isRefused: true, isLocked: session.isLocked || isStream }).onChange();
-  }
+  if (answer.status === 401 && bearer === token) onRefused(path === '/v1/live');
   throw new Refusal(answer.status, await answer.json().catch(() => ({})));
 }
 

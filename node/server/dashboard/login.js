@@ -1,6 +1,6 @@
 // Login form, and the buttons to log in and out.
 
-import { isLoggedIn, post, request, session, setToken } from './client.js';
+import { isLoggedIn, logOut, request, session, setToken } from './client.js';
 import { navigate, route } from './router.js';
 import { at, say, sentence } from './text.js';
 
@@ -20,11 +20,7 @@ session.onChange = () => {
 };
 show();
 
-at('log-out').addEventListener('click', async () => {
-  // Revoke the token if the server supports it. Forget it in any case.
-  await post('/v1/logout', {}).catch(() => null);
-  setToken(null);
-});
+at('log-out').addEventListener('click', logOut);
 at('login').addEventListener('submit', async (event) => {
   event.preventDefault();
   // Accept the whole URL as well as the bare token.
