@@ -169,3 +169,11 @@ test('every page is accessible and fits a phone', async () => {
   }
   assert.deepEqual(direct.complaints, []);
 });
+
+test('a new tab shares the login, and "Log out" ends it in all tabs', async () => {
+  const [first] = direct.context.pages();
+  const second = await direct.open(`${ana.api}/#/tasks`);
+  await shows(second, '#task-list', /shout/);
+  await click(second, 'Log out');
+  for (const tab of [first, second]) await tab.locator('body[data-locked] #login').waitFor();
+});

@@ -235,7 +235,7 @@ test('a model with a price is asked only within the limit', async () => {
 
 test('without a login, the page of a private mesh shows no model', async () => {
   assert.deepEqual(screen.complaints.filter((text) => !/status of (403|422).*v1\/ask$/.test(text)), []);
-  const visitor = await screen.open(`${ana.api}/#/models`);
+  const visitor = await (await newWindow(browser)).open(`${ana.api}/#/models`);
   await visitor.locator('body[data-locked] #login').waitFor();
   assert.doesNotMatch(await visitor.textContent('#advice-title'), /medium/);
   assert.equal(await visitor.isVisible('#ask-form'), false);

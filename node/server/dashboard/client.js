@@ -29,8 +29,25 @@ export function setToken(text) {
   location.reload();
 }
 
+// A new tab starts without a token, and asks the open tabs for theirs. In localStorage, the token would outlive the browser, and
+// the next program on this port could read it.
+const tabs = new BroadcastChannel(KEY);
+tabs.addEventListener('message', ({ data }) => {
+  if (data.wantsToken && isLoggedIn()) tabs.postMessage({ token });
+  if (data.token && !token) setToken(data.token);
+  if (data.logsOut && session.hasToken) endLogin();
+});
+if (!token) tabs.postMessage({ wantsToken: true });
+
+/** Logs out of all tabs of this dashboard. */
+export function logOut() {
+  tabs.postMessage({ logsOut: true });
+  return endLogin();
+}
+
 /** Revokes the token, and forgets it even if the server cannot be reached. */
-export async function logOut() {
+async function endLogin() {
+  session.hasToken = false;
   sessionStorage.removeItem(KEY);
   await post('/v1/logout', {}).catch(() => null);
   location.reload();
