@@ -39,6 +39,10 @@ test('a WebAssembly program returns binary output unchanged', async () => {
   await shows(page, '#result', /stdout256 B, binary/);
   const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Download stdout')]);
   assert.deepEqual(readFileSync(await download.path()), buffer);
+
+  const preview = async (bytes) => (await import('./page/archive.js')).preview(new Blob([new Uint8Array(bytes)]), 100);
+  assert.equal(await page.evaluate(preview, [...Buffer.from('café\n', 'latin1')]), 'caf\ufffd\n');
+  assert.equal(await page.evaluate(preview, Array(50).fill(0xff)), null);
 });
 
 test('a member votes, freezes and thaws after logging in', async () => {

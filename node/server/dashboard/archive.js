@@ -3,6 +3,8 @@
 /** The size in bytes of the field of each `Exit` variant, by tag. A text has its length in front. */
 const TEXT = -1;
 const EXIT_BYTES = [1, TEXT, 0, 0, 1, 8, 0, 4, TEXT, 0];
+/** Text may have this many bytes that are not UTF-8, as a count or as a share. Random bytes have over 40 %. */
+const INVALID_MAX = { count: 8, share: 0.3 };
 
 /**
  * Splits an archive into stdout, stderr and the output files, without copying their contents.
@@ -36,11 +38,8 @@ export async function unpack(archive, dir) {
  */
 export async function preview(content, bytes) {
   const start = await content.slice(0, bytes).arrayBuffer();
-  try {
-    // Streaming mode accepts a character that the limit has cut in two.
-    const text = new TextDecoder('utf-8', { fatal: true }).decode(start, { stream: content.size > bytes });
-    return text.includes('\0') ? null : text;
-  } catch {
-    return null;
-  }
+  // Streaming mode drops a character that the limit has cut in two.
+  const text = new TextDecoder().decode(start, { stream: content.size > bytes });
+  const invalid = text.split('\ufffd').length - 1;
+  return text.includes('\0') || invalid > Math.max(INVALID_MAX.count, INVALID_MAX.share * text.length) ? null : text;
 }
