@@ -155,6 +155,7 @@ test('Stop cancels a slow call on its server', async () => {
   await ask('council', 'What is 5 * 7?');
   await hasRows('#ask-calls', 2, [['small voter, on ana', '35'], ['large voter', '(running)']]);
   await eventually(() => assert.equal(large.log.length, 1));
+  await shows(page, '#ask-elapsed', /^\d+ s so far/);
   await page.keyboard.press('Tab');
   await page.keyboard.press('Enter');
   await shows(page, '#ask-said', /^Stopped\.$/);

@@ -4,7 +4,7 @@
 import { isLoggedIn, postForEvents } from './client.js';
 import { isMembershipClosed, nodeName, state, withNames } from './directory.js';
 import { table } from './table.js';
-import { amount, at, block, count, delay, draw, element, mass, plural, price, say, sentence, tiles, tokens } from './text.js';
+import { amount, at, block, count, delay, draw, element, mass, plural, price, say, sentence, span, tiles, tokens } from './text.js';
 
 /**
  * @typedef {Api['CouncilCall']} Call
@@ -14,6 +14,8 @@ import { amount, at, block, count, delay, draw, element, mass, plural, price, sa
 const COUNCIL = 'council';
 /** The table of calls shows this much of each short answer. */
 const ANSWER_CHARS_MAX = 40;
+/** After this long without an event, the page says that the server is silent. */
+const SILENCE_MS = 10000;
 const DUTIES = { single: 'alone', vote: 'voter', sample: 'sample', escalation: 'strongest', merge: 'merger' };
 
 const form = at('ask-form');
@@ -168,6 +170,13 @@ function parse(data) {
   return event;
 }
 
+/** @param {number} started When the question was sent. @param {number} heard When its last event came. */
+function showElapsed(started, heard) {
+  const now = performance.now();
+  const silence = now - heard < SILENCE_MS ? '' : `; nothing received for ${span((now - heard) / 1000)}. The model may be loading, busy or stuck.`;
+  say(at('ask-elapsed'), `${span((now - started) / 1000)} so far${silence}`);
+}
+
 /** @param {Posted<'/v1/ask'>} question */
 async function ask(question, signal) {
   const started = performance.now();
@@ -187,14 +196,19 @@ async function ask(question, signal) {
   }
 
   tell(`Asking ${question.model === COUNCIL ? 'the council' : question.model}…`);
+  let heard = started;
+  const timer = setInterval(() => showElapsed(started, heard), 1000);
   try {
     await postForEvents('/v1/ask', question, signal, (name, data) => {
+      heard = performance.now();
       const event = parse(data);
       if (name === 'progress') onProgress(event);
       if (name === 'text') showText(text += event.text);
       if (name === 'reply') reply = event;
     });
   } finally {
+    clearInterval(timer);
+    say(at('ask-elapsed'), '');
     // The end of the stream cancels the calls that still run.
     for (const call of calls.filter((it) => it.state === 'running')) Object.assign(call, { state: 'cancelled' });
     showCalls(calls.map((call, number) => ({ number, call, stance: '–' })), ['']);
