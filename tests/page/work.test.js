@@ -185,3 +185,16 @@ test("a login can repeat neither another person's job nor one that may reach the
   await page.getByRole('button', { name: 'Retry' }).click();
   await shows(page, '#notice', /cannot repeat.*mesh30k task retry --failed/);
 });
+
+test('the page offers a member only what it may do', async () => {
+  const bens = await screen.open((await ben.login()).replace('#token', '#/governance?token'));
+  await shows(bens, '#validator-facts', /ana/);
+  const offered = await bens.locator('[data-order]:visible').allTextContents();
+  assert.deepEqual(offered, ['Propose parameters…', 'Propose text…']);
+
+  await bens.goto(`${ben.api}/#/tasks`);
+  await bens.getByRole('button', { name: 'New task…' }).click();
+  await bens.locator('#submit [name=agent]').fill('shout@nobody');
+  await bens.click('#submit-go');
+  await shows(bens, '#submit-said', /^No member is named nobody\.$/);
+});

@@ -23,6 +23,8 @@ const firstState = new Promise((resolve) => { onFirstState = resolve; });
 export function show(news) {
   state = news;
   document.body.toggleAttribute('data-private', !isWorkPaid());
+  // A member has only one key, so no command would let it do an operator's work.
+  document.body.toggleAttribute('data-no-operator', isMembershipClosed() && signer?.keys.some((key) => key.is_operator) === false);
   onFirstState();
 }
 

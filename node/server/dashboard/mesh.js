@@ -59,7 +59,6 @@ export const current = () => ({ mesh, live });
 export const totals = () => sums;
 /** Sets the function to call after the layout or the cells have changed. */
 export const onChange = (call) => { listener = call; };
-export const chosenScope = () => (chosen && mesh && find(chosen) ? chosen : 'global');
 export const sectors = () => mesh?.sectors.map((sector) => sector.sector) ?? [];
 
 /** Counts a node's agents by state. Returns null before the first message. */

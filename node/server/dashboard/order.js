@@ -4,7 +4,7 @@
 import { read, send, signer } from './client.js';
 import { isMembershipClosed } from './directory.js';
 import { KINDS } from './kinds.js';
-import { chosenScope, sectors } from './mesh.js';
+import { sectors } from './mesh.js';
 import { at, command, commandLine, draw, element, notice, say, scopeName, sentence } from './text.js';
 
 /** Debounce delay between the last keystroke and the preview request. */
@@ -30,7 +30,7 @@ const options = (select, values, name = (value) => value) => select.replaceChild
 export function ask(data) {
   given = { ...data };
   form.reset();
-  const first = given.scope ?? (given.order === 'freeze' ? chosenScope() : 'global');
+  const first = given.scope ?? 'global';
   const others = given.order === 'thaw' ? [] : ['global', ...sectors().map((sector) => `sector:${sector}`)];
   options(form.elements.scope, [...new Set([first, ...others])], scopeName);
   options(form.elements.key, keys());

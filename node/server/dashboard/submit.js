@@ -57,7 +57,11 @@ async function ownersOf(text) {
   await loadMembers();
   /** @param {string} word */
   const find = (word) => members.find((member) => member.name === word || member.account === word);
-  if (!text.includes(',')) return { owner: find(text)?.account ?? text };
+  if (!text.includes(',')) {
+    const owner = find(text)?.account ?? text;
+    if (owner.startsWith('ftns1')) return { owner };
+    throw new Error(isMembershipClosed() ? `No member is named ${text}.` : `“${text}” is not an account. Write an address that starts with ftns1.`);
+  }
   const listed = text.split(',').map((word) => {
     const member = find(word);
     if (!member) throw new Error(`No member is named ${word}.`);
