@@ -14,6 +14,7 @@ const ANSWER_MS = 20;
 /**
  * Starts a server that looks like llama.cpp's. It answers "What is N * 7?" correctly for N up to `skill`.
  * Set its `script` to a function that returns another answer. The script can also wait, or stop the server.
+ * Set its `rawAnswer` to send that `status`, `type` and `body` instead.
  */
 export async function modelServer({ name, parameters, context, skill = 0, isEmbedding = false, isLoaded = true }) {
   let isSleeping = !isLoaded;
@@ -24,7 +25,7 @@ export async function modelServer({ name, parameters, context, skill = 0, isEmbe
     return response.writeHead(404).end();
   });
   await once(server.listen(0, '127.0.0.1').unref(), 'listening');
-  const model = { name, url: `http://127.0.0.1:${server.address().port}`, log: [], script: null, stop };
+  const model = { name, url: `http://127.0.0.1:${server.address().port}`, log: [], script: null, rawAnswer: null, stop };
 
   function stop() {
     server.close();
@@ -40,6 +41,7 @@ export async function modelServer({ name, parameters, context, skill = 0, isEmbe
   async function complete(body, response) {
     const entry = { question: body.messages.at(-1).content, isCancelled: false };
     model.log.push(entry);
+    if (model.rawAnswer) return response.writeHead(model.rawAnswer.status, { 'content-type': model.rawAnswer.type }).end(model.rawAnswer.body);
     isSleeping = false;
     response.on('close', () => { entry.isCancelled = !response.writableEnded; });
     await sleep(ANSWER_MS);

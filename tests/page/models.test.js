@@ -216,6 +216,20 @@ test('a speed lies between what the server and the client have measured', async 
   });
 });
 
+test("a server's error names the model and its host, and a web page is no answer", async () => {
+  const odd = await modelServer({ name: 'odd', parameters: 1e9, context: 4096 });
+  odd.rawAnswer = { status: 400, type: 'application/json', body: '{"error":{"message":"no GPU on node 1"}}' };
+  attach(ben, odd);
+  await page.locator('#ask-form option[value=odd]').waitFor({ state: 'attached' });
+  await ask('odd', 'Say something');
+  await shows(page, '#ask-said[data-severity=fail]', /odd on ben answered with status 400: no GPU on node 1\.$/);
+
+  odd.rawAnswer = { status: 200, type: 'text/html', body: '<html>hi</html>' };
+  await ask('odd', 'Say something else');
+  await shows(page, '#ask-said[data-severity=fail]', /odd on ben: .*neither JSON nor an event stream.*text\/html/);
+  assert.equal(await page.textContent('#ask-answer'), '');
+});
+
 test('a model with a price is asked only within the limit', async () => {
   const limit = page.locator('#ask-form').getByLabel('Limit (FTNS)');
   assert.equal(await limit.isVisible(), false);
@@ -235,7 +249,7 @@ test('a model with a price is asked only within the limit', async () => {
 });
 
 test('without a login, the page of a private mesh shows no model', async () => {
-  assert.deepEqual(screen.complaints.filter((text) => !/status of (403|422).*v1\/ask$/.test(text)), []);
+  assert.deepEqual(screen.complaints.filter((text) => !/status of (400|403|422|503).*v1\/ask$/.test(text)), []);
   const visitor = await (await newWindow(browser)).open(`${ana.api}/#/models`);
   await visitor.locator('body[data-locked] #login').waitFor();
   assert.doesNotMatch(await visitor.textContent('#advice-title'), /medium/);

@@ -253,7 +253,7 @@ form.addEventListener('submit', async (event) => {
     await ask(question, running.signal);
   } catch (error) {
     if (running.signal.aborted) tell(question.max_cost_uftns ? 'Stopped. The node pays for the tokens up to now.' : 'Stopped.');
-    else tell(sentence(`the request failed: ${withNames(error.message)}`), 'fail');
+    else tell(sentence(`the request to ${question.model} failed: ${withNames(error.message)}`), 'fail');
   }
   running = null;
   at('ask-go').ariaDisabled = null;

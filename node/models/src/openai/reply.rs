@@ -124,10 +124,15 @@ impl Reply {
 
         match head.format {
             _ if !head.is_success() => {
-                return Err(OpenAiError::of_server(
+                let mut error = OpenAiError::of_server(head.status, &read_all(&mut answer).await?);
+                error.message = format!(
+                    "{} on node {} answered with status {}: {}",
+                    request.model().unwrap_or_else(|_| "the model".to_owned()),
+                    answer.bill().host,
                     head.status,
-                    &read_all(&mut answer).await?,
-                ));
+                    error.message
+                );
+                return Err(error);
             }
             Format::Text if !matches!(product, Product::Answer | Product::Transcript) => {
                 let message = format!(

@@ -5,7 +5,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_agents_core::{Endpoint, Vendor};
+use mesh30k_agents_core::{Endpoint, Product, Vendor};
 use mesh30k_api::work::FailRequest;
 use mesh30k_client::bypass_proxy_if_local;
 use mesh30k_client::urls::with_scheme;
@@ -206,7 +206,10 @@ impl Upstream {
             });
 
             let answer = self.send(http, is_reused, path, endpoint, body);
-            let result = answer.and_then(|answer| self.read(answer, &mut timed_sink));
+            let result = answer.and_then(|answer| {
+                check_format(endpoint, &answer)?;
+                self.read(answer, &mut timed_sink)
+            });
             drop(running);
             (result, watchdog.join().ok().flatten())
         });
@@ -351,6 +354,22 @@ pub(super) fn error_message(body: &[u8]) -> String {
         .iter()
         .find_map(|path| json.pointer(path)?.as_str());
     message.map_or_else(|| String::from_utf8_lossy(body).into_owned(), str::to_owned)
+}
+
+/// Refuses a success that cannot be a model's answer, such as the login page of a proxy. The gateway
+/// would take it for the plain text of a program.
+fn check_format(endpoint: Endpoint, answer: &Response<Body>) -> Result<(), FailRequest> {
+    let head = head_of(answer);
+    let media_type = answer.body().mime_type().unwrap_or("missing").trim();
+    let is_wrong = media_type.eq_ignore_ascii_case("text/html")
+        || (endpoint.info().product == Product::Answer && head.format == Format::Text);
+    if !head.is_success() || !is_wrong {
+        return Ok(());
+    }
+    Err(FailRequest::retryable(format!(
+        "the model server's answer is neither JSON nor an event stream (its content type is \
+         {media_type:.64}); its owner should check the URL in --server"
+    )))
 }
 
 fn head_of(answer: &Response<Body>) -> Head {

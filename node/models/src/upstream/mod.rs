@@ -584,7 +584,7 @@ pub(crate) mod tests {
             let (mut answered, _) = listener.accept().unwrap();
             answered.read_exact(&mut [0]).unwrap();
             answered
-                .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}")
+                .write_all(b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{}")
                 .unwrap();
             assert!(!other.join().unwrap());
             assert!(!probe.join().unwrap());
