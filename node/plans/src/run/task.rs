@@ -337,6 +337,10 @@ impl Worker {
                 .any(|part| task.may_have_started(*part))
         {
             self.report(report).await;
+            task.supersede(
+                "it has used up its share of the plan's budget, and the plan's run makes the \
+                 remaining calls in a new task",
+            );
             let lacked = tracked.limit.saturating_sub(status.bill.cost_uftns);
             return Some((
                 tracked.calls.into_values().collect(),

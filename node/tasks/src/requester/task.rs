@@ -224,6 +224,17 @@ impl Task {
         self.stop(Event::Revoked { reason }).await
     }
 
+    /// Turns a failed task into a cancelled one, because its submitter runs the unfinished parts in
+    /// a new task. Otherwise it would advise a retry, which would pay for them twice.
+    pub fn supersede(&self, reason: &str) {
+        if self.status().state == TaskState::Failed {
+            self.0.task.log(Event::Ended {
+                state: TaskState::Cancelled,
+                failure: Some(Failure::incomplete(reason)),
+            });
+        }
+    }
+
     async fn stop(&self, event: Event) -> TaskStatus {
         if !self.status().state.has_ended() {
             self.0.task.log(event);

@@ -66,6 +66,10 @@ pub(super) fn budget_pauses_and_results_are_reused(scene: &Scene) {
         pauses > 0,
         "the budget never ran out between two paid calls: {done:?}"
     );
+    for task in scene.user.tasks() {
+        let code = task.failure.as_ref().map(|failure| failure.code);
+        assert_ne!(code, Some(FailureCode::LimitReached), "{task:?}");
+    }
     let statement = audit.so_far();
     let tasks = scene.user.tasks().len();
     assert_eq!(
