@@ -198,3 +198,15 @@ test('the page offers a member only what it may do', async () => {
   await bens.click('#submit-go');
   await shows(bens, '#submit-said', /^No member is named nobody\.$/);
 });
+
+test('revoking the logins stops a task that one of them has retried', async () => {
+  const id = await submit(ana, ['--local'], `[ -e ${signals}/stay ] || exit 1; sleep 600`);
+  await page.bringToFront();
+  await page.goto(`${ana.api}/#/tasks/${id}`);
+  await shows(page, '#task-badge', /^failed$/);
+  signal('stay');
+  await page.getByRole('button', { name: 'Retry' }).click();
+  await shows(page, '#task-badge', /^running$/);
+  assert.match(await ana.run('dashboard', '--logout'), /cancelled 1 unfinished task/);
+  await eventually(async () => assert.match(await ana.run('task', 'show', id), /the dashboard logins were revoked/));
+});

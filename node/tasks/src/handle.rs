@@ -230,8 +230,13 @@ impl TaskHandle {
     ///
     /// # Errors
     /// Fails if there is nothing to run again, an input is no longer stored, or the queue is full.
-    pub async fn retry(&self, task: &Task, request: RetryRequest) -> Result<TaskStatus, TaskError> {
-        self.tasks.retry(task, request).await
+    pub async fn retry(
+        &self,
+        task: &Task,
+        request: RetryRequest,
+        caller: Caller,
+    ) -> Result<TaskStatus, TaskError> {
+        self.tasks.retry(task, request, caller).await
     }
 
     /// Resolves the `text` of an environment file for a native task. `python` is a version such as

@@ -213,7 +213,7 @@ async fn retry(
     // task that never starts.
     let tasks = state.member()?.tasks.clone();
     let retried = task.clone();
-    detached(async move { tasks.retry(&retried, request).await }).await??;
+    detached(async move { tasks.retry(&retried, request, caller).await }).await??;
     Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }
 

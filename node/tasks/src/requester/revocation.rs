@@ -42,10 +42,11 @@ impl Tasks {
             .await
     }
 
-    /// Cancels the unfinished tasks of all dashboard logins, and returns their ids.
+    /// Cancels the unfinished tasks that dashboard logins have submitted or retried, and
+    /// returns their ids.
     pub(crate) async fn cancel_of_logins(&self) -> Result<Vec<Hash>, TaskError> {
         self.revoke("the dashboard logins were revoked", |task| {
-            task.submitter() == Caller::Login
+            task.submitter() == Caller::Login || task.0.task.record().is_retried_by_login()
         })
         .await
     }

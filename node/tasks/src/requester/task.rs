@@ -261,6 +261,7 @@ impl Task {
             limits,
             secrets,
         }: RetryRequest,
+        caller: Caller,
         dependencies: Vec<Arc<Dependency>>,
     ) -> Result<TaskStatus, TaskError> {
         let task = &self.0.task;
@@ -348,6 +349,9 @@ impl Task {
         }
         if let Some(resources) = resources {
             task.log(Event::LimitsChanged(resources));
+        }
+        if caller == Caller::Login {
+            task.log(Event::RetriedByLogin);
         }
         task.log(Event::Retried {
             max_cost: max_cost_uftns,

@@ -21,7 +21,7 @@ use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskSpec};
 use mesh30k_tasks_core::status::TaskStatus;
 use mesh30k_tasks_wire::HostOffer;
-use mesh30k_types::caller::Payer;
+use mesh30k_types::caller::{Caller, Payer};
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -228,9 +228,10 @@ impl Tasks {
         &self,
         task: &Task,
         request: RetryRequest,
+        caller: Caller,
     ) -> Result<TaskStatus, TaskError> {
         if !task.0.task.record().is_blocked() {
-            return task.retry(request, Vec::new()).await;
+            return task.retry(request, caller, Vec::new()).await;
         }
         let dependencies = self.dependencies_of(&task.submission()).await?;
         for dependency in &dependencies {
@@ -238,7 +239,7 @@ impl Tasks {
                 TaskError::Conflict(format!("the task cannot run: {failure}"))
             })?;
         }
-        task.retry(request, dependencies).await
+        task.retry(request, caller, dependencies).await
     }
 
     async fn dependencies_of(

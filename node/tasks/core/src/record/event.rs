@@ -361,4 +361,6 @@ pub enum Event {
         part: u32,
         checkpoint: Option<Checkpoint>,
     },
+    /// A dashboard login has asked for the retry that follows.
+    RetriedByLogin,
 }

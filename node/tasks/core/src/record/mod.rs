@@ -103,6 +103,7 @@ pub struct TaskRecord {
     cancellation: Option<Cancellation>,
     is_settled: bool,
     is_read: bool,
+    is_retried_by_login: bool,
     max_cost: Uftns,
     /// An upper bound on what the jobs' model calls have cost. Each call has a bill of its own.
     model_calls_cost: Uftns,
@@ -159,6 +160,7 @@ impl TaskRecord {
             cancellation: None,
             is_settled: false,
             is_read: false,
+            is_retried_by_login: false,
             max_cost: submission.max_cost,
             model_calls_cost: Uftns::ZERO,
             mandate: spec.options.mandate.clone(),
@@ -292,6 +294,7 @@ impl TaskRecord {
                 self.reason = None;
             }
             Event::Read => self.is_read = true,
+            Event::RetriedByLogin => self.is_retried_by_login = true,
             Event::LimitsChanged(_) => self.note(
                 at,
                 None,
@@ -357,6 +360,11 @@ impl TaskRecord {
         let failed = self.failed.first().filter(|_| !self.has_met_minimum());
         let result = failed.and_then(|part| self.parts.get(*part as usize)?.result());
         Some(result.map_or(0, |result| result.exit.code()))
+    }
+
+    /// Returns whether the task has not ended, and a dashboard login has started its current retry.
+    pub const fn is_retried_by_login(&self) -> bool {
+        self.is_retried_by_login
     }
 
     pub const fn max_cost(&self) -> Uftns {
@@ -630,6 +638,7 @@ impl TaskRecord {
 
         self.state = state;
         self.ended = Some(at);
+        self.is_retried_by_login = false;
         self.frozen_since = None;
         self.reason = None;
         self.failure = failure;
