@@ -148,6 +148,9 @@ test('a cancelled task is retried until it is done', async () => {
   await shows(page, '#task-badge', /^done$/);
   await page.locator('#task-failure').waitFor({ state: 'hidden' });
   assert.equal(counted(await logged()), `${PARTS} done`);
+  await shows(page, '#task-next', /^Some files are not in .* yet.*mesh30k task wait/);
+  await ana.run('task', 'wait', sweep);
+  await shows(page, '#task-next', /^$/);
   assert.deepEqual(screen.complaints.filter((text) => !/status of 409.*files$/.test(text)), []);
 });
 
@@ -182,8 +185,9 @@ test("a login can repeat neither another person's job nor one that may reach the
 
   const id = await submit(ana, ['--local', '--allow-network'], 'exit 1');
   await page.goto(`${ana.api}/#/tasks/${id}`);
-  await page.getByRole('button', { name: 'Retry' }).click();
-  await shows(page, '#notice', /cannot repeat.*mesh30k task retry --failed/);
+  await shows(page, '#task-next', /cannot repeat.*mesh30k task retry --failed/);
+  assert.ok(await page.isHidden('#task-retry'));
+  assert.match(await (await fetch(`${ana.api}/v1/tasks/${id}/retry`, { method: 'POST', headers, body: '{"failed":true}' })).text(), /cannot repeat/);
 });
 
 test('the page offers a member only what it may do', async () => {

@@ -7,10 +7,10 @@ import { awaitsRetry, describePart, loadPage, partLink, resetTable, runTime, sho
 import { poll } from './poll.js';
 import { counts, estimate, progressBar } from './progress.js';
 import { onRoute, route, setHeading } from './router.js';
-import { badge } from './table.js';
+import { badge, empty } from './table.js';
 import { duration, isOpen, stateOf, titleOf } from './tasks.js';
 import {
-  at, blockText, bytes, clock, count, date, draw, element, energy, facts, mass, notice, percent, plural, price, say, sentence, shellLine, short, span, tokens,
+  at, blockText, bytes, clock, command, count, date, draw, element, energy, facts, mass, notice, percent, plural, price, say, sentence, shellLine, short, span, tokens,
 } from './text.js';
 
 const HISTORY_SHOWN = 50;
@@ -121,7 +121,9 @@ function show(task) {
   draw(at('task-badge'), text, () => badge(text, severity));
   at('task-body').hidden = false;
   at('task-cancel').hidden = !!call || !isOpen(state);
-  at('task-retry').hidden = !!call || (state !== 'failed' && state !== 'cancelled' && !(state === 'done' && task.parts_failed));
+  at('task-retry').hidden = !isUnfinished(task) || Boolean(task.needs_cli_to_retry);
+  const next = nextCommand(task);
+  draw(at('task-next'), next, () => next && empty(...next));
   for (const id of ['task-progress', 'parts', 'history']) at(id).hidden = !task.parts;
 
   draw(at('task-bar'), progress.parts, () => progressBar(progress));
@@ -153,6 +155,22 @@ function show(task) {
   ]);
   facts(at('carbon-sources'), carbonSources(bill, Boolean(task.resources)));
   at('carbon-details').hidden = !at('carbon-sources').children.length;
+}
+
+/** Returns whether a task has ended with parts that a retry would run. @param {Api['TaskStatus']} task */
+const isUnfinished = ({ state, parts_failed: failed, model_call: call }) => !call && (state === 'failed' || state === 'cancelled' || (state === 'done' && failed > 0));
+
+/**
+ * Returns what only the CLI can do for a task now, and the command.
+ * @param {Api['TaskStatus']} task
+ * @returns {[string, string] | null}
+ */
+function nextCommand(task) {
+  const id = short(task.id);
+  const dir = task.output_dir ?? task.work_dir;
+  if (task.has_unsaved_files && dir) return [`Some files are not in ${dir} yet, because only the CLI writes there. To save them, run:`, command('task', 'wait', id)];
+  if (isUnfinished(task) && task.needs_cli_to_retry) return ['The dashboard cannot repeat a task that may have effects outside the mesh. To retry it, run:', command('task', 'retry', '--failed', id)];
+  return null;
 }
 
 /** @param {Api['ResourceRequest']} resources */
@@ -231,7 +249,4 @@ function act(button, send) {
 }
 
 act(at('task-cancel'), () => post('/v1/tasks/{id}/cancel', {}, route.id));
-act(at('task-retry'), async () => {
-  const retried = await post('/v1/tasks/{id}/retry', { failed: true }, route.id);
-  if (retried.work_dir || retried.output_dir) notice(`The task runs again. To save its files, run “mesh30k task wait ${short(retried.id)}”.`, 'none');
-});
+act(at('task-retry'), () => post('/v1/tasks/{id}/retry', { failed: true }, route.id));

@@ -79,6 +79,13 @@ pub struct TaskStatus {
     /// The names of the task's secrets. A retry must supply their values again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_names: Vec<String>,
+    /// True if every part has succeeded, but the client has yet to store some of their files in
+    /// `output_dir` or `work_dir`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unsaved_files: bool,
+    /// True if the caller is a dashboard login, and may not retry this task.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_cli_to_retry: bool,
     /// True once the task has ended and all its unspent money is back with the payer.
     pub is_settled: bool,
     /// Increases with every change, except those of `progress` alone. Pass it as `after` to wait
@@ -388,6 +395,8 @@ impl TaskStatus {
             start_dir: None,
             outputs: Outputs::OutDir,
             secret_names: Vec::new(),
+            has_unsaved_files: false,
+            needs_cli_to_retry: false,
             is_settled: false,
             version: 0,
         }

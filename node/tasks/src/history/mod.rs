@@ -80,6 +80,7 @@ impl History {
     /// write anywhere.
     pub fn status_of_task(&self, task: &Task) -> TaskStatus {
         let mut status = task.status();
+        status.needs_cli_to_retry = self.viewer == Caller::Login && !task.may_be_retried_by_login();
         if !self.viewer.is_same_person(task.submitter()) {
             status.output_dir = None;
             status.work_dir = None;

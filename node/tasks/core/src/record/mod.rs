@@ -312,6 +312,9 @@ impl TaskRecord {
     /// Returns the summary for clients. `submission` must be the one that created this record. The
     /// caller adds the [progress](Self::progress).
     pub fn status(&self, submission: &Submission, version: u64) -> TaskStatus {
+        let options = &submission.spec.options;
+        let has_files = options.output_dir.is_some() || options.work_dir.is_some();
+        let has_succeeded = self.state == TaskState::Done && self.parts_failed() == 0;
         TaskStatus {
             id: self.id,
             label: submission.spec.label.clone(),
@@ -341,6 +344,8 @@ impl TaskRecord {
             liars: self.liars.keys().copied().collect(),
             distrusted_hosts: self.distrusted.iter().copied().collect(),
             secret_names: submission.spec.options.secrets.names(),
+            has_unsaved_files: has_files && has_succeeded && !self.is_read,
+            needs_cli_to_retry: false,
             output_dir: submission.spec.options.output_dir.clone(),
             work_dir: submission.spec.options.work_dir.clone(),
             start_dir: submission.spec.program.start_dir().map(str::to_owned),
