@@ -119,7 +119,9 @@ test('a proposed plan is reviewed, approved, run and answered, and its text stay
 
   await click(page, hash.slice(0, 8), 'link');
   await click(page, 'Revoke');
-  await shows(page, '#plan-badge', /^not approved$/);
+  await shows(page, '#plan-badge', /^revoked$/);
+  await shows(page, '#plan-cli', new RegExp(`mesh30k plan approve ${hash.slice(0, 8)}$`));
+  assert.ok(await page.isHidden('#approval'));
   await page.goto(`${ana.api}/#/plans/${(await propose({ name: 'unwanted', source: 'ok = human.confirm(question="Go?");' })).slice(0, 8)}`);
   await shows(page, '#plan-count:not([hidden])', /^1/);
   await click(page, 'Reject and delete');

@@ -6,8 +6,8 @@ import { planState, problem, proposer, refresh as refreshPlans } from './plans.j
 import { poll } from './poll.js';
 import { onRoute, route, setHeading } from './router.js';
 import * as simulation from './simulation.js';
-import { badge, table } from './table.js';
-import { at, block, bytes, date, draw, facts, notice, plural, say, sentence, short, tokens } from './text.js';
+import { badge, empty, table } from './table.js';
+import { at, block, bytes, command, date, draw, facts, notice, plural, say, sentence, short, tokens } from './text.js';
 
 const DAY_MS = 24 * 3600 * 1000;
 
@@ -60,7 +60,7 @@ function showContent(detail) {
 }
 
 /** @param {Api['PlanDetail']} detail */
-function showApproval({ plan, simulation }) {
+function showApproval({ plan, simulation, needs_cli_to_approve: needsCli }) {
   const { text, severity } = planState(plan);
   setHeading(plan.name || 'Plan');
   draw(at('plan-badge'), text, () => badge(text, severity));
@@ -76,19 +76,23 @@ function showApproval({ plan, simulation }) {
     [plan.approval ? 'Approved budget' : 'Requested budget', `${tokens((plan.approval ?? plan).budget_uftns)} per run`],
     ['Approved until', plan.approval && date(plan.approval.expires)],
   ]);
-  form.hidden = plan.may_run || !simulation;
-  at('plan-run').hidden = !plan.may_run || plan.next_run !== null;
-  at('plan-reject').hidden = !plan.is_proposal || plan.may_run;
+  const mayRun = plan.may_run && !plan.is_revoked;
+  form.hidden = mayRun || !simulation || Boolean(needsCli);
+  const why = plan.is_revoked ? 'The dashboard cannot undo a revocation.' : 'The dashboard cannot approve this proposal, because it needs more rights than a login has.';
+  draw(at('plan-cli'), [mayRun, needsCli, why, plan.hash], () => !mayRun && needsCli && empty(`${why} To review and approve it, run:`, command('plan', 'approve', short(plan.hash))));
+  at('plan-run').hidden = !mayRun || plan.next_run !== null;
+  at('plan-reject').hidden = plan.may_run || Boolean(plan.approval || plan.is_revoked);
+  say(at('plan-reject'), plan.is_proposal ? 'Reject and delete' : 'Reject');
   at('plan-revoke').hidden = !plan.approval && plan.next_run === null;
   say(at('plan-run'), plan.schedule ? 'Start the schedule' : 'Run');
 }
 
-/** Runs `command` with the hash of the plan on the screen. @param {(hash: string) => Promise<unknown>} command */
-async function act(button, command) {
+/** Calls `send` with the hash of the plan on the screen. @param {(hash: string) => Promise<unknown>} send */
+async function act(button, send) {
   if (!shown) return;
   const before = location.hash;
   button.disabled = true;
-  await command(shown.plan.hash).catch((error) => notice(sentence(error.message), 'fail'));
+  await send(shown.plan.hash).catch((error) => notice(sentence(error.message), 'fail'));
   button.disabled = false;
   // After a navigation, the new view loads its own data.
   if (location.hash === before) refresh();
@@ -104,8 +108,8 @@ form.addEventListener('submit', (event) => {
 at('plan-revoke').addEventListener('click', ({ target }) =>
   act(target, (hash) => post('/v1/plans/{id}/revoke', {}, hash).then(() => notice('The plan starts no further runs. Runs in progress are cancelled.', 'none'))));
 at('plan-reject').addEventListener('click', ({ target }) => act(target, async (hash) => {
-  await post('/v1/plans/{id}/revoke', {}, hash);
-  notice('You rejected the plan, and the node has deleted it.', 'none');
+  const plan = await post('/v1/plans/{id}/revoke', {}, hash);
+  notice(plan.is_proposal ? 'You rejected the plan, and the node has deleted it.' : 'You rejected the plan. It stays in the list as revoked.', 'none');
   location.hash = '#/plans';
 }));
 at('plan-run').addEventListener('click', ({ target }) => act(target, async (hash) => {

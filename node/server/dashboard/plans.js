@@ -9,7 +9,8 @@ import { table } from './table.js';
 import { at, count, date, mass, plural, price, say, short, tokens } from './text.js';
 
 /** @param {Api['PlanRow']} plan */
-export function planState({ may_run: mayRun, approval, next_run: next, problem }) {
+export function planState({ may_run: mayRun, approval, next_run: next, problem, is_revoked: isRevoked }) {
+  if (isRevoked) return { text: 'revoked', severity: 'wait' };
   if (!mayRun) return { text: approval ? 'approval expired' : 'not approved', severity: 'warn' };
   return next ? { text: 'scheduled', severity: problem ? 'warn' : 'frozen' } : { text: approval ? 'approved' : 'allowed by policy', severity: 'none' };
 }
@@ -56,7 +57,7 @@ const needsOwner = (run) => run.open_questions > 0 || run.state === 'paused';
 export const refresh = poll([], () => (route.view === 'plans' ? 2000 : 5000), async () => {
   const [plans, runs] = isLoggedIn() ? await Promise.all([read('/v1/plans'), read('/v1/runs')]) : [[], []];
   const started = new Set(runs.map((run) => run.plan));
-  const isNew = (/** @type {Api['PlanRow']} */ plan) => !plan.may_run && !plan.approval && !started.has(plan.hash);
+  const isNew = (/** @type {Api['PlanRow']} */ plan) => !plan.may_run && !plan.approval && !plan.is_revoked && !started.has(plan.hash);
   const [waiting, others] = [plans.filter(isNew), plans.filter((plan) => !isNew(plan))];
   // The owner knows about their own drafts, so only a token's proposals are announced.
   const proposals = waiting.filter((plan) => plan.is_proposal);

@@ -94,6 +94,10 @@ pub struct PlanRow {
     /// True if a token proposed the plan and the owner has never approved it. Revoking such a plan
     /// deletes it.
     pub is_proposal: bool,
+    /// True from a revocation until the next approval. Only the owner can approve or run such a
+    /// plan.
+    #[serde(default)]
+    pub is_revoked: bool,
     pub hazard: Hazard,
     /// The budget that the plan asks for, per run.
     pub budget_uftns: Uftns,
@@ -119,6 +123,9 @@ pub struct PlanDetail {
     pub steps: Vec<StepRow>,
     pub inputs: Vec<InputRow>,
     pub simulation: Option<Simulation>,
+    /// True if a dashboard login may not approve the plan.
+    #[serde(default)]
+    pub needs_cli_to_approve: bool,
 }
 
 /// A file or directory that a plan reads.

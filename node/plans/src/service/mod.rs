@@ -391,7 +391,11 @@ impl Shared {
         };
 
         let program = definition.compile()?;
+        let limit_mib = self.services.tasks.resources().limits.memory_mib;
+        let needs_cli_to_approve = record.is_revoked
+            || approval::check_login(&record.row(), definition, limit_mib).is_err();
         Ok(PlanDetail {
+            needs_cli_to_approve,
             plan: self.row(record),
             source: definition.source.clone(),
             steps: program.rows(),

@@ -90,6 +90,7 @@ impl Record {
             created: self.created,
             proposed_by: self.proposed_by.clone(),
             is_proposal: self.is_proposal(),
+            is_revoked: self.is_revoked,
             hazard: self.hazard,
             budget_uftns: self.budget,
             approval: self.approval.clone(),
