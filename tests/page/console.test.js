@@ -1,7 +1,7 @@
 // node console.test.js PROGRAM: creates a private mesh of one machine, and uses it through the dashboard.
 
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { after, test } from 'node:test';
 import { ROOT, eventually, isAccessible, isAccessibleAndFitsPhone, newWindow, shows } from './browser.js';
 import { call, click, start, visit, work } from './console.js';
@@ -129,6 +129,20 @@ test('a proposed plan is reviewed, approved, run and answered, and its text stay
   assert.equal(await page.locator('main img').count(), 0);
   assert.doesNotMatch(await page.textContent('html'), /[\u202e\u{e0041}]/u);
   assert.deepEqual(direct.complaints, []);
+  await page.close();
+});
+
+test("a plan's parameters have fields, which build the command that runs it", async () => {
+  mkdirSync(`${ana.home}/job`);
+  writeFileSync(`${ana.home}/job/greet.plan`, 'plan(parameters={text: {type: "text"}});\nline = "hello ${text}";');
+  const { plan } = JSON.parse(await ana.run('--json', 'plan', 'simulate', 'job/greet.plan'));
+  const page = await direct.open(`${ana.api}/#/plans/${plan.hash}?token=${await token()}`);
+  await page.getByRole('button', { name: 'Reject', exact: true }).waitFor();
+  await click(page, 'Approve');
+  await page.locator('#plan-arguments [name=text]').fill('lima');
+  await shows(page, '#plan-command', /--arg text=lima$/);
+  assert.ok(await page.isHidden('#plan-run'));
+  assert.match(await ana.run(...(await page.textContent('#plan-command .command')).split(' ').slice(1)), /hello lima/);
   await page.close();
 });
 

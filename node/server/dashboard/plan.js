@@ -7,7 +7,7 @@ import { poll } from './poll.js';
 import { onRoute, route, setHeading } from './router.js';
 import * as simulation from './simulation.js';
 import { badge, empty, table } from './table.js';
-import { at, block, bytes, command, date, draw, facts, notice, plural, say, sentence, short, tokens } from './text.js';
+import { at, block, bytes, command, date, draw, element, facts, notice, plural, say, sentence, short, tokens } from './text.js';
 
 const DAY_MS = 24 * 3600 * 1000;
 
@@ -37,6 +37,7 @@ const refresh = poll(['plan'], () => 5000, async (isCurrent) => {
   shown = { ...detail, steps: before?.steps ?? detail.steps };
   at('plan-body').hidden = false;
   showApproval(shown);
+  showStart(shown);
   if (before && JSON.stringify(before.simulation) === JSON.stringify(detail.simulation)) return;
   showContent(shown);
   if (before) return;
@@ -80,12 +81,40 @@ function showApproval({ plan, simulation, needs_cli_to_approve: needsCli }) {
   form.hidden = mayRun || !simulation || Boolean(needsCli);
   const why = plan.is_revoked ? 'The dashboard cannot undo a revocation.' : 'The dashboard cannot approve this proposal, because it needs more rights than a login has.';
   draw(at('plan-cli'), [mayRun, needsCli, why, plan.hash], () => !mayRun && needsCli && empty(`${why} To review and approve it, run:`, command('plan', 'approve', short(plan.hash))));
-  at('plan-run').hidden = !mayRun || plan.next_run !== null;
   at('plan-reject').hidden = plan.may_run || Boolean(plan.approval || plan.is_revoked);
   say(at('plan-reject'), plan.is_proposal ? 'Reject and delete' : 'Reject');
   at('plan-revoke').hidden = !plan.approval && plan.next_run === null;
   say(at('plan-run'), plan.schedule ? 'Start the schedule' : 'Run');
 }
+
+/** @param {Api['PlanParameter']} parameter */
+function argumentField({ name, type, default: usual }) {
+  const choices = type === 'bool' ? ['true', 'false'] : typeof type === 'object' && 'choice' in type ? type.choice : null;
+  if (!choices) return element('label', {}, name, element('input', { name, value: usual, placeholder: usual === null && 'required', autocomplete: 'off' }));
+  const options = [...(usual === null ? [''] : []), ...choices].map((value) => element('option', { value, selected: value === usual && '' }, value || 'choose one'));
+  return element('label', {}, name, element('select', { name }, ...options));
+}
+
+/**
+ * Offers to start a plan. A login may not set arguments, so the fields build a command unless all have their defaults.
+ * @param {Api['PlanDetail']} detail
+ */
+function showStart({ plan, parameters }) {
+  const mayStart = plan.may_run && !plan.is_revoked && plan.next_run === null;
+  draw(at('plan-arguments'), plan.hash, () => parameters.map(argumentField));
+  at('plan-arguments').hidden = !mayStart || !parameters.length;
+
+  const fields = at('plan-arguments').querySelectorAll('[name]');
+  const flags = parameters.flatMap(({ name, default: usual }, place) => {
+    const { value } = fields[place];
+    return value === usual ? [] : ['--arg', `${name}=${value || (usual === null ? 'VALUE' : '')}`];
+  });
+  const line = mayStart && flags.length ? command('plan', 'run', short(plan.hash), ...flags) : '';
+  draw(at('plan-command'), line, () => line && empty('A plan runs with the owner’s rights, so only the CLI may set its arguments. Run:', line));
+  at('plan-run').hidden = !mayStart || flags.length > 0;
+}
+
+at('plan-arguments').addEventListener('input', () => shown && showStart(shown));
 
 /** Calls `send` with the hash of the plan on the screen. @param {(hash: string) => Promise<unknown>} send */
 async function act(button, send) {
