@@ -3,6 +3,7 @@
 
 use std::net::TcpListener;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, Result, anyhow};
 use axum::body::{Body, HttpBody as _, to_bytes};
@@ -25,6 +26,7 @@ use serde_json::json;
 
 use super::relay;
 use crate::exit::UsageError;
+use crate::output::note;
 
 const TOKEN_BYTES: usize = 16;
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -43,6 +45,8 @@ struct DashboardState {
     node_token: String,
     /// Hash of the expected `Authorization` header. BLAKE3 hashes are compared in constant time.
     authorization: blake3::Hash,
+    /// Set by "Log out". The token is void from then on.
+    is_logged_out: AtomicBool,
     signers: Vec<Signer>,
     keys: Vec<SignerKey>,
 }
@@ -92,6 +96,7 @@ impl Server {
             node: format!("{host}:{port}"),
             node_token: client.token()?,
             authorization: blake3::hash(format!("Bearer {token}").as_bytes()),
+            is_logged_out: AtomicBool::new(false),
             signers,
             keys,
         };
@@ -138,6 +143,7 @@ fn routes(dashboard: Arc<DashboardState>) -> Router {
             routes::EXECUTE_COMMAND.path(),
             post(|dashboard, body| order(dashboard, body, Step::Execute)),
         )
+        .route(routes::LOG_OUT.path(), post(log_out))
         .route("/v1/{*path}", get(forward).post(forward))
         .route_layer(from_fn_with_state(Arc::clone(&dashboard), authorize))
         .with_state(dashboard)
@@ -150,13 +156,25 @@ async fn authorize(State(dashboard): Shared, request: Request, next: Next) -> Re
         .headers()
         .get(header::AUTHORIZATION)
         .map(|presented| blake3::hash(presented.as_bytes()));
-    if presented == Some(dashboard.authorization) {
+    if presented == Some(dashboard.authorization)
+        && !dashboard.is_logged_out.load(Ordering::Acquire)
+    {
         return next.run(request).await;
     }
     problem(
         StatusCode::UNAUTHORIZED,
         "missing or invalid token; open the full URL that `mesh30k dashboard` last printed",
     )
+}
+
+/// Revokes the relay's own token. The node does not know that token, so it cannot do this.
+async fn log_out(State(dashboard): Shared) -> Response {
+    dashboard.is_logged_out.store(true, Ordering::Release);
+    note(
+        "You have logged out, so the dashboard's URL no longer works. For a new one, run \
+         `mesh30k dashboard --key NAME`.",
+    );
+    Json(json!({})).into_response()
 }
 
 async fn keys(State(dashboard): Shared) -> Json<SignerAnswer> {
@@ -259,6 +277,7 @@ mod tests {
             ),
             node_token: "owner".to_owned(),
             authorization: blake3::hash(b"Bearer page"),
+            is_logged_out: AtomicBool::new(false),
             signers: Vec::new(),
             keys: Vec::new(),
         };
@@ -276,11 +295,16 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(status(page.get("/v1/tokens")), 403);
-        let stranger = page.with_token("guessed");
+        let stranger = page.clone().with_token("guessed");
         assert_eq!(
             ["/v1/status", "/signer"].map(|path| status(stranger.get(path))),
             [401; 2]
         );
         assert_eq!(status(stranger.post("/signer/execute", &())), 401);
+
+        assert_eq!(status(stranger.post("/v1/logout", &())), 401);
+        page.post::<_, Value>("/v1/logout", &()).unwrap();
+        assert_eq!(status(page.get("/signer")), 401);
+        assert_eq!(status(page.post("/signer/execute", &())), 401);
     }
 }
