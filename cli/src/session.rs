@@ -33,6 +33,7 @@ use mesh30k_ledger::types::{AccountId, NodeId, SpanMs, TimeMs};
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
 
+pub(crate) use self::journal::journals_dir;
 pub(crate) use self::saved_token::SavedToken;
 pub(crate) use self::write_mode::{WithMode, WriteMode};
 use crate::exit::{RefusedError, UsageError};

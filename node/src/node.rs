@@ -426,6 +426,7 @@ fn api_access(
         hosts,
         tokens,
         member_key,
+        data_dir: data.path().to_owned(),
     })
 }
 

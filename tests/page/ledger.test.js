@@ -1,4 +1,4 @@
-// node ledger.test.js PROGRAM FOLDER: needs a new network of three validators with a long voting period.
+// node ledger.test.js PROGRAM FOLDER PID...: needs a new network of three validators with a long voting period.
 // The expected figures are sums of the tasks' bills, and the accounts' records on the ledger.
 
 import assert from 'node:assert/strict';
@@ -7,7 +7,7 @@ import { eventually, isAccessible, launch, newWindow, shows } from './browser.js
 import { network } from './network.js';
 import { runPaidWork } from './paid-work.js';
 
-const [program, folder] = process.argv.slice(2);
+const [program, folder, , ...otherPids] = process.argv.slice(2);
 const net = network(program, folder);
 const [browser, url, tasks] = await Promise.all([launch(), net.dashboard('bob', 'alice'), runPaidWork(net)]);
 const screen = await newWindow(browser);
@@ -189,4 +189,32 @@ test('the Governance page says which of the keys have voted, and until when', as
   await shows(page, '#governance-sum', /^No proposal needs your vote/);
   await page.getByText('needs your vote', { exact: true }).waitFor({ state: 'hidden' });
   assert.deepEqual(screen.complaints, []);
+});
+
+test('while the ledger is halted, an equal proposal signs nothing and names the pending one', async () => {
+  const { payer } = tasks.find((task) => task.key === 'bob');
+  const nonce = async () => (await net.get(`/v1/accounts/${payer}`)).next_nonce;
+  const execute = () => fetch(new URL('/signer/execute', url), {
+    method: 'POST',
+    headers: { 'content-type': 'application/json', authorization: `Bearer ${url.split('=')[1]}` },
+    body: JSON.stringify({ key: 'bob', order: { propose: { title: 'Once', description: '', change: 'text' } } }),
+  });
+  await page.getByRole('button', { name: 'Propose text…' }).click();
+  await page.getByLabel('Sign as').selectOption('bob');
+  await page.locator('#order [name=title]').fill('Once');
+  await shows(page, '#order-said', /Voting lasts/);
+
+  const before = await nonce();
+  for (const pid of otherPids) process.kill(Number(pid), 'SIGSTOP');
+  const first = execute();
+  try {
+    await eventually(async () => assert.equal(await nonce(), before + 1));
+    await page.click('#order-go');
+    await shows(page, '#order-said', /^Nothing was signed, because an equal command is pending as transaction \w+/);
+    assert.ok(await page.getByLabel('Duplicate').isVisible());
+    assert.equal(await nonce(), before + 1);
+  } finally {
+    for (const pid of otherPids) process.kill(Number(pid), 'SIGCONT');
+  }
+  await first;
 });

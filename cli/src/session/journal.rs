@@ -1,8 +1,10 @@
 //! Sends a command's transaction through the user's journal, so that the command is safe to repeat.
 
+use std::path::PathBuf;
+
 use anyhow::{Context as _, Result};
 use mesh30k_api::transactions::TransactionRow;
-use mesh30k_client::journal::{Journal, Repeat};
+use mesh30k_client::journal::{JOURNALS_DIR, Journal, Repeat};
 use mesh30k_client::wallet::{FINAL_TIMEOUT, Wallet};
 use mesh30k_home::config::running::data_home;
 use mesh30k_ledger::operation::Operation;
@@ -11,9 +13,6 @@ use mesh30k_ledger::types::{AccountId, Hash};
 
 use super::Session;
 use crate::output::note;
-
-/// The directory of the journals. No network's name contains a dot.
-const JOURNALS: &str = "journal.d";
 
 impl Session {
     /// Executes `op`, and waits until it is final.
@@ -54,7 +53,7 @@ impl Session {
 
     /// Returns the account's transactions that this user has sent, and that may still take effect.
     pub(crate) fn pending(&self, account: AccountId) -> Result<Vec<Transaction>> {
-        if !data_home().is_ok_and(|home| home.join(JOURNALS).exists()) {
+        if !journals_dir().is_ok_and(|dir| dir.exists()) {
             return Ok(Vec::new());
         }
         let client = self.client()?;
@@ -62,7 +61,12 @@ impl Session {
     }
 }
 
-fn journal(genesis: Hash, account: AccountId) -> Result<Journal> {
+/// Returns the directory of the user's journals.
+pub(crate) fn journals_dir() -> Result<PathBuf> {
     let home = data_home().context("there is no directory to record the transaction in")?;
-    Ok(Journal::of(&home.join(JOURNALS), genesis, account))
+    Ok(home.join(JOURNALS_DIR))
+}
+
+fn journal(genesis: Hash, account: AccountId) -> Result<Journal> {
+    Ok(Journal::of(&journals_dir()?, genesis, account))
 }

@@ -31,6 +31,9 @@ pub struct CommandRequest {
     /// Name of the signing key.
     pub key: String,
     pub order: DashboardCommand,
+    /// Signs even if an equal command is pending. Without it, that is refused with status 409.
+    #[serde(default)]
+    pub again: bool,
 }
 
 /// An action in the dashboard that needs a signature.

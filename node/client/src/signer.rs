@@ -3,6 +3,7 @@
 
 mod governance;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh30k_api::ppm::percent;
@@ -11,10 +12,11 @@ use mesh30k_arrival_core::event::Strategy;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw, Vote};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{Height, ProposalId, SectorId};
+use mesh30k_ledger::types::{Height, ProposalId, SectorId, TxId};
 
 use crate::ClientError;
 use crate::events::{self, EventRequest, EventsError, IfTooSoon, When};
+use crate::journal::JournalError;
 use crate::transaction_file::{DraftOptions, Fate, FileError, OpenFiles, TransactionFile};
 use crate::wallet::{Wallet, WalletError};
 
@@ -33,6 +35,11 @@ pub enum SignerError {
     Events(#[from] EventsError),
     #[error(transparent)]
     File(#[from] FileError),
+    #[error(transparent)]
+    Journal(JournalError),
+    /// An equal command is pending, or has taken effect without its user being told.
+    #[error("nothing was signed, because an equal command {state} as transaction {id}")]
+    Duplicate { id: TxId, state: &'static str },
     #[error("key {0} is not an operator key; ask an operator to do this")]
     NotOperator(String),
     #[error("this file is not a freeze or thaw command")]
@@ -44,6 +51,24 @@ pub enum SignerError {
     Invalid(String),
 }
 
+impl From<JournalError> for SignerError {
+    /// Drops the journal's advice, which names options of the CLI.
+    fn from(error: JournalError) -> Self {
+        match error {
+            JournalError::EqualIsPending { id } => Self::Duplicate {
+                id,
+                state: "is pending",
+            },
+            JournalError::EqualWasExecuted { id, .. } => Self::Duplicate {
+                id,
+                state: "has taken effect",
+            },
+            JournalError::Wallet(error) => Self::Wallet(error),
+            other => Self::Journal(other),
+        }
+    }
+}
+
 type Result<T> = std::result::Result<T, SignerError>;
 
 /// An unlocked key and its name.
@@ -52,6 +77,8 @@ pub struct Signer {
     pub wallet: Wallet,
     /// The record of transaction files, for warnings about a reused nonce. A node has none.
     pub open_files: Option<OpenFiles>,
+    /// The directory of the [journals](crate::journal), which make a command safe to repeat.
+    pub journals: PathBuf,
 }
 
 /// Whether to preview or execute a command. The two modes share all code except the last step, so
@@ -61,6 +88,19 @@ pub enum Step {
     /// Describes the command's effect without submitting or returning a signature.
     Preview,
     Execute,
+    /// Executes the command even if an equal one is pending.
+    ExecuteAgain,
+}
+
+impl Step {
+    /// Returns the step for a request whose user has or has not asked to sign it `again`.
+    #[must_use]
+    pub const fn insisting(self, again: bool) -> Self {
+        match self {
+            Self::Execute if again => Self::ExecuteAgain,
+            step => step,
+        }
+    }
 }
 
 impl Signer {
@@ -239,7 +279,7 @@ impl Signer {
             ..EventRequest::cascade(Strategy::Hold)
         };
 
-        if step == Step::Execute {
+        if step != Step::Preview {
             return Ok(format!(
                 "Event {} has started.",
                 events::start(&self.wallet, &order)?.id

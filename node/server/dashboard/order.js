@@ -61,7 +61,7 @@ function update() {
   const values = { ...given, ...Object.fromEntries(new FormData(form)) };
   const [isJoint, isComplete] = [kind().isJoint && threshold > 1, !form.querySelector(':invalid')];
   const key = values.key ?? (kind().isForAll ? 'node' : null);
-  const line = command(...kind().words(values), ...(isJoint ? ['--offline', `${given.order}.json`] : []), ...(key ? ['--key', key] : []),
+  const line = command(...kind().words(values), ...(isJoint ? ['--offline', `${given.order}.json`] : []), ...(key ? ['--key', key] : []), ...(values.again ? ['--again'] : []),
     ...(isLocal ? ['--api', signer?.node ?? location.origin] : []));
   say(at('order-effect'), kind().effect(values) + (isJoint ? ` ${threshold} operators must sign.` : ''));
   draw(at('order-command'), line, () => commandLine(line));
@@ -75,7 +75,7 @@ function update() {
 
 async function preview(values, mine) {
   try {
-    const request = { key: values.key, order: await kind().order(values) };
+    const request = { key: values.key, order: await kind().order(values), again: Boolean(values.again) };
     const { said } = await send('preview', request);
     if (mine !== turn) return;
     [previewed, go.disabled] = [request, false];
@@ -102,7 +102,13 @@ async function execute() {
     notice(outcome.said, 'none');
   } catch (error) {
     report(sentence(error.message), 'fail');
-    if (mine === turn) go.disabled = at('order-fields').disabled = false;
+    if (mine !== turn) return;
+    go.disabled = at('order-fields').disabled = false;
+    // The server has refused a duplicate, so let the user insist. The choice covers one attempt.
+    const { again } = form.elements;
+    again.value = '';
+    previewed.again = false;
+    again.disabled = again.parentElement.hidden = error.status !== 409;
   }
 }
 

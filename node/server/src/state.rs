@@ -1,6 +1,7 @@
 //! Shared state of the API handlers.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
@@ -69,6 +70,8 @@ pub struct ApiAccess {
     /// The key with which the dashboard signs: the member's key in a private mesh, and none on a
     /// public network.
     pub member_key: Option<Arc<SecretKey>>,
+    /// The node's data directory, which has the journal of what that key has signed.
+    pub data_dir: PathBuf,
 }
 
 /// The dependencies of the API handlers.

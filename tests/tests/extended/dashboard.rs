@@ -201,10 +201,15 @@ fn run_with_own_mesh(name: &str) {
 }
 
 fn drive(mut script: Command, mut mesh: TestMesh) {
+    let pids: Vec<String> = mesh
+        .numbers()
+        .into_iter()
+        .map(|number| mesh.pid(number).to_string())
+        .collect();
     let status = script
         .arg(program())
         .arg(&mesh.layout().dir)
-        .arg(mesh.pid(1).to_string())
+        .args(pids)
         .status()
         .unwrap();
     assert!(status.success(), "{script:?} failed; its report is above");

@@ -17,7 +17,7 @@ use mesh30k_api::permissions::{Permission, Scope};
 use mesh30k_api::routes;
 use mesh30k_api::signer::{CommandRequest, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
-use mesh30k_client::signer::{Signer, Step};
+use mesh30k_client::signer::{Signer, SignerError, Step};
 use mesh30k_client::transaction_file::OpenFiles;
 use mesh30k_client::urls::node_host_and_port;
 use mesh30k_client::wallet::Wallet;
@@ -27,6 +27,7 @@ use serde_json::json;
 use super::relay;
 use crate::exit::UsageError;
 use crate::output::note;
+use crate::session::journals_dir;
 
 const TOKEN_BYTES: usize = 16;
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -67,12 +68,14 @@ impl Server {
             ))
         })?;
 
+        let journals = journals_dir()?;
         let signers: Vec<Signer> = wallets
             .into_iter()
             .map(|(name, wallet)| Signer {
                 name,
                 wallet,
                 open_files: Some(open_files.clone()),
+                journals: journals.clone(),
             })
             .collect();
         let keys = signers.iter().map(|signer| {
@@ -193,16 +196,24 @@ async fn order(State(dashboard): Shared, body: Body, step: Step) -> Response {
     };
 
     let handled = tokio::task::spawn_blocking(move || {
-        let CommandRequest { key, order } =
+        let CommandRequest { key, order, again } =
             serde_json::from_slice(&body).context("invalid command")?;
         let signer = dashboard.signers.iter().find(|signer| signer.name == key);
         let signer =
             signer.with_context(|| format!("key {key} is not unlocked in this dashboard"))?;
-        anyhow::Ok(signer.handle(order, step)?)
+        anyhow::Ok(signer.handle(order, step.insisting(again))?)
     });
 
     match handled.await.unwrap_or_else(|error| Err(error.into())) {
         Ok(outcome) => Json(outcome).into_response(),
+        Err(error)
+            if matches!(
+                error.downcast_ref::<SignerError>(),
+                Some(SignerError::Duplicate { .. })
+            ) =>
+        {
+            problem(StatusCode::CONFLICT, &sentence(&error))
+        }
         Err(error) => problem(StatusCode::UNPROCESSABLE_ENTITY, &sentence(&error)),
     }
 }

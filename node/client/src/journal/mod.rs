@@ -26,11 +26,17 @@ use crate::attempt::{Attempt, Standing};
 use crate::wallet::{Wallet, WalletError};
 use crate::{ApiClient, ClientError};
 
+/// The name of the directory that holds the journals. No network's name contains a dot.
+pub const JOURNALS_DIR: &str = "journal.d";
+
 /// What a command does about earlier commands with the same operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Repeat {
     /// Sign nothing if one of them is pending, or took effect without saying so.
     Refuse,
+    /// Like [`Self::Refuse`], but also if one of them still runs. Two presses of a button are one
+    /// wish, unlike two processes of a script.
+    RefuseEvenRunning,
     /// Execute the operation anyway.
     Again,
     /// Execute the operation once for this idempotency key, and report that result every time.
@@ -101,12 +107,17 @@ impl Journal {
         let intent = intent_of(&op);
         let equal = match repeat {
             Repeat::Key(key) => return self.execute_once(wallet, op, key, timeout),
-            Repeat::Refuse | Repeat::Again => self.store.abandoned(intent)?,
-        };
-        if *repeat == Repeat::Refuse {
-            for name in &equal {
-                self.check_had_no_effect(wallet, *name)?;
+            Repeat::Refuse | Repeat::RefuseEvenRunning | Repeat::Again => {
+                self.store.abandoned(intent)?
             }
+        };
+        let obstacles = match repeat {
+            Repeat::Refuse => equal.clone(),
+            Repeat::RefuseEvenRunning => self.store.names()?,
+            Repeat::Again | Repeat::Key(_) => Vec::new(),
+        };
+        for name in obstacles.into_iter().filter(|name| name.intent == intent) {
+            self.check_had_no_effect(wallet, name)?;
         }
 
         let name = RecordName::unique(intent)

@@ -10,6 +10,7 @@ use mesh30k_ledger::operation::{DelegateVotes, Operation, Propose, Vote};
 use mesh30k_ledger::types::{AccountId, SpanMs, visible};
 
 use super::{FINAL_TIMEOUT, Result, Signer, SignerError, Step, block};
+use crate::journal::{Journal, Repeat};
 use crate::transaction_file::DraftOptions;
 
 impl Signer {
@@ -165,7 +166,21 @@ impl Signer {
                 .into());
         }
 
-        let row = self.wallet.execute(op, FINAL_TIMEOUT)?;
+        let repeat = if step == Step::ExecuteAgain {
+            Repeat::Again
+        } else {
+            Repeat::RefuseEvenRunning
+        };
+        let journal = Journal::of(
+            &self.journals,
+            self.wallet.context().genesis,
+            self.wallet.account(),
+        );
+        let executed = journal.execute(&self.wallet, op, &repeat, FINAL_TIMEOUT)?;
+        // The command has succeeded. A record that stays only makes an equal command ask first.
+        drop(executed.claim.release());
+
+        let row = executed.row;
         let created: String = row.created.iter().map(|id| format!(" {id}")).collect();
         Ok(format!("{done}{created}: final in block {}.", block(row.height)).into())
     }

@@ -7,6 +7,7 @@ use axum::http::HeaderMap;
 use mesh30k_api::routes;
 use mesh30k_api::signer::{CommandRequest, Outcome, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
+use mesh30k_client::journal::JOURNALS_DIR;
 use mesh30k_client::signer::{Signer, SignerError, Step};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -82,6 +83,7 @@ async fn handle(
     let permit = COMMANDS.acquire().await.map_err(|_| ApiError::broken())?;
     let key = SecretKey::from_seed(key.to_seed());
     let client = ApiClient::new(&state.access().address.to_string()).with_token(token(&headers));
+    let journals = state.access().data_dir.join(JOURNALS_DIR);
     let handled = blocking(move || -> Result<Outcome, SignerError> {
         // The command continues if its client disconnects.
         let _permit = permit;
@@ -89,8 +91,9 @@ async fn handle(
             name: request.key,
             wallet: Wallet::open(client, key)?,
             open_files: None,
+            journals,
         }
-        .handle(request.order, step)
+        .handle(request.order, step.insisting(request.again))
     });
 
     // Skip the gate. The command makes API requests that need gate permits, so it must not hold
@@ -98,5 +101,8 @@ async fn handle(
     gate::exempt(handled)
         .await?
         .map(Json)
-        .map_err(|error| ApiError::refused(sentence(&error)))
+        .map_err(|error| match error {
+            SignerError::Duplicate { .. } => ApiError::conflict(sentence(&error)),
+            _ => ApiError::refused(sentence(&error)),
+        })
 }
