@@ -117,7 +117,7 @@ test('proposals are previewed, opened and shown with their details', async () =>
   await isAccessible(page);
   await page.keyboard.press('Escape');
 
-  await confirm('Propose parameters…', { title: 'Margin', changes: 'hold_margin_ms=50' }, /hold_margin_ms.*Proposal 1 changes the same thing/);
+  await confirm('Propose parameters…', { title: 'Margin', changes: 'hold_margin_ms=0.05 s' }, /hold_margin_ms.*50.*Proposal 1 changes the same thing/);
   await confirm('Propose a payment…', { title: 'Audit', account: 'operator', amount: '1.5' }, /1\.50* FTNS.*ordinary track/);
   await confirm('Propose text…', { title: 'Charter', description: '<b>Be kind</b>\nAlways\u202e' }, /deposits up to/);
   await shows(page, '#votes', /4\. Charter.*3\. Audit.*2\. Margin/);

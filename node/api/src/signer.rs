@@ -81,7 +81,7 @@ pub enum DashboardCommand {
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum ProposedChange {
     Text,
-    /// `NAME=VALUE` pairs. Each value is an integer in the parameter's unit.
+    /// `NAME=VALUE` pairs. Values are written as in the CLI, such as `3d` or `33.4%`.
     Parameters(Vec<String>),
     /// A treasury payment of `amount` FTNS to the address `to`.
     Payment {

@@ -44,6 +44,7 @@ pub mod manifest;
 pub mod models;
 pub mod operations;
 pub mod operators;
+pub mod parameter_values;
 mod resolver;
 mod server_user;
 mod shortcuts;

@@ -14,7 +14,7 @@ const sector = (scope) => scope.split(':')[1];
 const textFlag = (name, text) => (text.startsWith('-') ? [`${name}=${text}`] : flag(name, text)).map((word) => word.replace(/\s+/g, ' '));
 const why = (reason) => textFlag('--reason', reason || 'WHY');
 const positional = (text, placeholder) => text.replace(/^-/, ' -') || placeholder;
-const pairs = (changes) => changes.split(/[\s,]+/).filter(Boolean);
+const pairs = (changes) => changes.replace(/^[\s,]+|[\s,]+$/g, '').split(/[\s,]+(?=\w+\s*=)/).filter(Boolean);
 /** Resolves the name of a key or a member. Other text is returned unchanged. */
 const address = (text) => [...(signer?.keys ?? []), ...members].find(({ name }) => name === text.trim())?.account ?? text.trim();
 
@@ -65,7 +65,7 @@ export const KINDS = {
   parameters: proposalKind({
     title: 'Propose parameters',
     fields: ['changes'],
-    effect: 'If the vote passes, the ledger sets these parameters together. Give each value as a whole number, in the unit that ends its name.',
+    effect: 'If the vote passes, the ledger sets these parameters together. Write values such as 3d, 100FTNS or 33.4%. A plain number is in the unit that ends the name.',
     change: ({ changes }) => ({ parameters: pairs(changes) }),
     words: ({ title, changes }) => ['parameters', positional(title, 'TITLE'), ...pairs(changes || 'NAME=VALUE')],
   }),

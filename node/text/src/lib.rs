@@ -4,6 +4,7 @@
 //!   read has a limit. The encoding is UTF-8, or UTF-16 if a byte order mark says so.
 //! - [`nearest`] finds the valid name that a misspelt one stands for. [`with_nearest`] adds it
 //!   to an error from serde.
+//! - [`duration_us`] parses a duration such as `1h30m`.
 //! - [`CommandLine`] is a command that we suggest. Pasted into a shell, it passes each value as one
 //!   word, and runs none of them.
 //!
@@ -21,9 +22,11 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod command_line;
+mod duration;
 mod read;
 mod spelling;
 
 pub use self::command_line::CommandLine;
+pub use self::duration::duration_us;
 pub use self::read::{NotText, ReadError, decode, preview, read, read_from};
 pub use self::spelling::{nearest, with_nearest};

@@ -5,12 +5,13 @@ use std::str::FromStr;
 
 use mesh30k_api::proposals::{ProposalSimulation, threshold};
 use mesh30k_api::signer::{Outcome, ProposedChange};
-use mesh30k_ledger::features::governance::{ParameterChange, ProposalKind, Topic, TreasuryPayment};
+use mesh30k_ledger::features::governance::{ProposalKind, Topic, TreasuryPayment};
 use mesh30k_ledger::operation::{DelegateVotes, Operation, Propose, Vote};
 use mesh30k_ledger::types::{AccountId, SpanMs, visible};
 
 use super::{FINAL_TIMEOUT, Result, Signer, SignerError, Step, block};
 use crate::journal::{Journal, Repeat};
+use crate::parameter_values;
 use crate::transaction_file::DraftOptions;
 
 impl Signer {
@@ -205,7 +206,10 @@ fn kind_of(change: ProposedChange) -> Result<ProposalKind> {
         ProposedChange::Parameters(pairs) => ProposalKind::Parameter(
             pairs
                 .iter()
-                .map(|pair| parameter_change(pair))
+                .map(|pair| {
+                    parameter_values::change(pair)
+                        .map_err(|error| SignerError::Invalid(error.to_string()))
+                })
                 .collect::<Result<_>>()?,
         ),
         ProposedChange::Payment { to, amount } => ProposalKind::Treasury(TreasuryPayment {
@@ -213,19 +217,6 @@ fn kind_of(change: ProposedChange) -> Result<ProposalKind> {
             amount: parse(&amount)?,
             stream: None,
         }),
-    })
-}
-
-fn parameter_change(pair: &str) -> Result<ParameterChange> {
-    let invalid = || {
-        SignerError::Invalid(format!(
-            "`{pair}` is not NAME=VALUE with a whole number as the value"
-        ))
-    };
-    let (name, value) = pair.split_once('=').ok_or_else(invalid)?;
-    Ok(ParameterChange {
-        parameter: parse(name)?,
-        value: value.parse().map_err(|_| invalid())?,
     })
 }
 
