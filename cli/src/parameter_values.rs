@@ -1,17 +1,10 @@
 //! Ledger parameter values on the command line. [`mesh30k_client::parameter_values`] has the syntax.
 
-pub(crate) use mesh30k_client::parameter_values::{ValueError, change, in_unit_of, value};
+pub(crate) use mesh30k_client::parameter_values::{change, in_unit_of, value};
 use mesh30k_ledger::features::governance::Constitution;
 use mesh30k_ledger::parameters::Parameter;
 
-use crate::exit::UsageError;
 use crate::when::{Span, WhenError};
-
-impl From<ValueError> for UsageError {
-    fn from(error: ValueError) -> Self {
-        Self(error.to_string())
-    }
-}
 
 /// Returns a parser for an option whose duration must be within the parameter's bounds.
 pub(crate) fn duration(

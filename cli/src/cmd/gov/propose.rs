@@ -263,7 +263,7 @@ impl ParameterArgs {
                 sectors: canary.into_iter().collect(),
                 metric,
                 bound: parameter_values::in_unit_of(metric.name(), &bound)
-                    .map_err(UsageError::from)?,
+                    .map_err(|error| UsageError(error.to_string()))?,
                 duration_ms: duration.ms,
             }),
             None => ProposalKind::Parameter(changes),

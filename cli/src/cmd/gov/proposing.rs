@@ -330,9 +330,9 @@ pub(super) fn simulate(session: &Session, subject: &[String]) -> Result<Output> 
             detail.kind
         }
         None => {
-            let changes = subject
-                .iter()
-                .map(|text| parameter_values::change(text).map_err(UsageError::from));
+            let changes = subject.iter().map(|text| {
+                parameter_values::change(text).map_err(|error| UsageError(error.to_string()))
+            });
             ProposalKind::Parameter(changes.collect::<Result<_, _>>()?)
         }
     };

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use borsh::{BorshDeserialize, BorshSerialize};
 use serde::{Deserialize, Serialize};
 
-use super::pending::PendingSeats;
+use super::pending::{Candidate, PendingSeats};
 use crate::finality::{Validator, ValidatorSet};
 use crate::types::{NodeId, TimeMs};
 
@@ -47,7 +47,7 @@ impl Standbys {
         now: TimeMs,
         is_ready: impl Fn(&Validator) -> bool,
     ) -> Option<ValidatorSet> {
-        let (standbys, others): (Vec<_>, Vec<_>) = pending
+        let (standbys, others): (Vec<Candidate>, Vec<Candidate>) = pending
             .candidates
             .iter()
             .partition(|candidate| self.nodes.contains(&candidate.seat.node));
