@@ -11,6 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, Subcommand, valu
 use mesh30k_client::journal::Repeat;
 use mesh30k_client::transaction_file::{DraftOptions, VALIDITY_MAX_MS};
 
+use crate::exit::UsageError;
 use crate::when::{MINUTE_MS, Span};
 
 /// The commands with only `--dry-run` and `--offline`. They are safe to repeat, and one that expired
@@ -182,13 +183,13 @@ fn add_options(parent: Command, path: &str) -> Command {
 }
 
 /// Refuses an empty key, which an unset variable would give to every command of a script.
-fn idempotency_key(text: &str) -> Result<String, String> {
+fn idempotency_key(text: &str) -> Result<String, UsageError> {
     if (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&text.len()) {
         return Ok(text.to_owned());
     }
-    Err(format!(
+    Err(UsageError(format!(
         "it must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes"
-    ))
+    )))
 }
 
 /// Reads `--again` and `--idempotency-key`.

@@ -101,17 +101,17 @@ fn upgrade_needs_vote_which_can_be_revoked() {
 
 #[test]
 fn private_mesh_upgrades_without_a_vote_once_every_member_can() {
-    let next = NEWEST_VERSION + 1;
+    let next = mesh::VERSION + 1;
     let mut world = mesh::mesh(3);
     signal(&mut world, &[1, 2], next);
     assert_eq!(
         in_force(&world),
-        NEWEST_VERSION,
+        mesh::VERSION,
         "member 3 does not validate, but would be left behind"
     );
-    signal(&mut world, &[2], NEWEST_VERSION);
+    signal(&mut world, &[2], mesh::VERSION);
     signal(&mut world, &[3], next + 1);
-    assert_eq!(in_force(&world), NEWEST_VERSION, "member 2 has downgraded");
+    assert_eq!(in_force(&world), mesh::VERSION, "member 2 has downgraded");
     signal(&mut world, &[2], next + 1);
     assert_eq!(in_force(&world), next);
 }

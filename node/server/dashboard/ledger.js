@@ -83,12 +83,12 @@ function showOwn(row) {
 }
 
 /** @param {Api['HistoryRow']} row */
-function movementDetails({ reason, transaction }) {
+function movementDetails({ reason: kind, transaction }) {
   if (!transaction) return '';
   const { id, operation, account, to, memo, succeeded } = transaction;
   if (!succeeded) return `${operation}, rejected; transaction ${short(id)}`;
-  const party = reason === 'received' ? `from ${accountName({ account })}` : reason === 'sent' && to ? `to ${accountName({ account: to })}` : operation;
-  return `${party}${memo && reason !== 'fee' ? `: ${memo}` : ''}; transaction ${short(id)}`;
+  const party = kind === 'received' ? `from ${accountName({ account })}` : kind === 'sent' && to ? `to ${accountName({ account: to })}` : operation;
+  return `${party}${memo && kind !== 'fee' ? `: ${memo}` : ''}; transaction ${short(id)}`;
 }
 
 const showMovements = table(at('movement-list'), {

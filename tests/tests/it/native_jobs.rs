@@ -54,7 +54,8 @@ fn project_changes_only_with_consent(user: &Member) {
     write(user, "config", "mine");
     let run =
         "mesh30k run --project --out fresh -- sh -c 'mkdir fresh && echo | tee fresh/a.txt config'";
-    exits(user, 0, run, &[": config"]);
+    exits(user, 0, run, &["a.txt, config"]);
+    assert_eq!(ok(user, "test -e fresh/config && cat config"), "mine");
     let run =
         "mesh30k run --project --out . -- sh -c 'printf new | tee config model.pt conftest.py'";
     let stderr = unwrapped(

@@ -7,10 +7,14 @@ use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::genesis::{Founder, Genesis};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::*;
+use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::Purpose;
 use mesh30k_ledger::types::{AgentId, ChainId, Hash, NodeId, PERIOD_MS};
+
+/// The protocol version of the meshes of release 0.1, with which the snapshots were recorded.
+pub const VERSION: u64 = 2;
 
 pub fn genesis() -> Genesis {
     let founder = Founder {
@@ -19,12 +23,14 @@ pub fn genesis() -> Genesis {
         validator_key: key(51).public(),
         registration: node_registration(1),
     };
-    Genesis::private(
+    let mut genesis = Genesis::private(
         ChainId::new("lab").unwrap(),
         START,
         founder,
         Regions::default(),
-    )
+    );
+    genesis.parameters.set(Parameter::ProtocolVersion, VERSION);
+    genesis
 }
 
 /// Returns a mesh in which machines 1 to `members` have joined in order, so that machine `n` is

@@ -150,7 +150,10 @@ impl EnvironmentFile {
             });
         }
 
-        let kind = match Path::new(argument).extension().and_then(OsStr::to_str) {
+        let extension = Path::new(argument)
+            .extension()
+            .map(OsStr::to_ascii_lowercase);
+        let kind = match extension.as_deref().and_then(OsStr::to_str) {
             Some("yml" | "yaml") => EnvironmentKind::Conda,
             Some("txt" | "in") => EnvironmentKind::Python,
             _ => bail!(

@@ -58,7 +58,7 @@ impl<'a> Cursor<'a> {
                 return span;
             }
             let comment = self.rest().strip_prefix('#');
-            let Some(line) = comment.and_then(|comment| comment.split('\n').next()) else {
+            let Some(line) = comment.and_then(|comment| comment.split(['\n', '\r']).next()) else {
                 return span;
             };
             self.comments.push((
@@ -94,7 +94,7 @@ impl<'a> Cursor<'a> {
     pub(super) fn is_on_new_line(&self) -> bool {
         self.source
             .get(self.token_end..self.at)
-            .is_some_and(|between| between.contains('\n'))
+            .is_some_and(|between| between.contains(['\n', '\r']))
     }
 
     /// Consumes a symbol or a keyword if it comes next.

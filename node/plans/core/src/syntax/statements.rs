@@ -125,7 +125,7 @@ impl Cursor<'_> {
             .comments
             .first()
             .and_then(|(at, _)| self.source.get(self.token_end..*at));
-        let is_on_same_line = between.is_some_and(|between| !between.contains('\n'));
+        let is_on_same_line = between.is_some_and(|between| !between.contains(['\n', '\r']));
         let trailing = if is_on_same_line {
             Some(self.comments.remove(0).1)
         } else {

@@ -302,3 +302,14 @@ fn deepest_expression_converts_and_deeper_ones_are_refused() {
         );
     }
 }
+
+#[test]
+fn comment_ends_at_every_kind_of_line_end() {
+    let steps = |line_end: &str| {
+        let source = ["a = 1;", "# a note", "b = 2;", ""].join(line_end);
+        Plan::parse(&source).unwrap().to_json()
+    };
+    for line_end in ["\r\n", "\r"] {
+        assert_eq!(steps(line_end), steps("\n"), "{line_end:?}");
+    }
+}
