@@ -193,7 +193,7 @@ test('the Governance page says which of the keys have voted, and until when', as
 
 test('while the ledger is halted, an equal proposal signs nothing and names the pending one', async () => {
   const { payer } = tasks.find((task) => task.key === 'bob');
-  const nonce = async () => (await net.get(`/v1/accounts/${payer}`)).next_nonce;
+  const nonce = async () => (await net.get(`/v1/accounts/${payer}`)).pending_nonce;
   const execute = () => fetch(new URL('/signer/execute', url), {
     method: 'POST',
     headers: { 'content-type': 'application/json', authorization: `Bearer ${url.split('=')[1]}` },

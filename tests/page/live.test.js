@@ -167,7 +167,7 @@ test("the read-only dashboard shows the complete command", async () => {
 });
 
 test('earnings of an attached agent are shown', async () => {
-  net.start('agent', 'attach', 'ada', '--', 'echo', 'no');
+  net.start('agent', 'attach', 'ada', '--allow', 'anyone', '--', 'echo', 'no');
 
   // Work for the node itself is free, so the other node submits the task.
   const other = network(program, folder, 1);

@@ -54,7 +54,7 @@ impl Run {
             if has_failed && unsent.follow_up(&client, &id)? {
                 // A new process has none of the first run's signal handlers and listeners.
                 let mut again = Command::new(env::current_exe()?);
-                return Err(again.args(env::args_os().skip(1)).exec().into());
+                return Err(again.args(crate::ARGUMENTS.iter().skip(1)).exec().into());
             }
             Ok(code)
         })

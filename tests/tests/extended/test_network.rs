@@ -224,7 +224,7 @@ fn hand_over(founder: &Person, newcomer: &Person, keys: &[(String, String)]) {
     let (id, _) = proposed["proposed ".len()..].split_once(':').unwrap();
     let asked = newcomer.shell.run(&["gov", "vote", id, "yes"]);
     assert!(
-        asked.code == Some(2) && unwrapped(&asked.stderr).contains("--key operator (50"),
+        asked.code == Some(2) && unwrapped(&asked.stderr).contains("--key operator (4999"),
         "{asked:?}"
     );
 }

@@ -48,7 +48,9 @@ fn job_continues_after_a_drain_a_restart_a_retry_and_a_kill() {
     let options = "--project --host ben --checkpoint ckpt/ --checkpoint-interval 1s --detach";
     let id = ok(
         &ana,
-        &format!("mesh30k run {options} -- sh job.sh {signals_dir}"),
+        &format!(
+            "mesh30k run {options} --send todo --leave-out {signals_dir} -- sh job.sh {signals_dir}"
+        ),
     );
     let logs = format!("task logs {id}");
 

@@ -90,7 +90,7 @@ fn two_of_three_can_restart_without_the_founder() {
     }
     cleo.run_remote_task("morning");
     assert_eq!(
-        cleo.shell.run_ok("run shout --text pool"),
+        cleo.shell.run_ok("run shout@ana,ben --text pool"),
         "POOL",
         "ben's agent must stand in for ana's"
     );

@@ -129,7 +129,7 @@ def failures_are_reported_as_they_are():
     assert outcome(tie) == "tied" and text(tie).startswith("This is a tie") and "out of memory" in str(tie.mesh30k), tie
     code, stdout, stderr = user.attempt("ask", "--model", COUNCIL, "--json", CAPITAL)
     same((code, json.loads(stdout)["answer"]), (1, None))
-    assert "(failed): out of memory" in stderr, stderr
+    assert re.search(r"\(failed\): \S+ on node \d+ answered with status 500: out of memory", " ".join(stderr.split())), stderr
     follow("", "I don't know.", "Paris")
     same(outcome(ask(CAPITAL)), "escalated")
     follow(*[Script("too long", status=400)] * 3)

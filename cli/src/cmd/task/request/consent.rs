@@ -114,11 +114,11 @@ pub(super) fn from_current(path: &Path) -> PathBuf {
 
 /// Returns this process's command line, with more `options` before the job's command.
 pub(super) fn command_with(options: &CommandLine) -> CommandLine {
-    let args = || env::args_os().skip(1);
+    let args = || crate::ARGUMENTS.iter().skip(1);
     CommandLine::new("mesh30k")
-        .args(args().take_while(|word| word != "--"))
+        .args(args().take_while(|word| *word != "--"))
         .append(options)
-        .args(args().skip_while(|word| word != "--"))
+        .args(args().skip_while(|word| *word != "--"))
 }
 
 #[cfg(test)]
