@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use mesh30k_api::members::MemberRow;
 use mesh30k_api::validators::ValidatorsAnswer;
 use mesh30k_ledger::features::validators::{BYZANTINE_SEATS, Candidate, PendingSeats, Standbys};
 use mesh30k_ledger::finality::{Validator, ValidatorSet};
@@ -41,6 +42,44 @@ impl Consent {
         );
         Ok(())
     }
+
+    /// Says what a private mesh loses without `leaver`, and asks if a person can answer. A script
+    /// goes on, because a removal also locks out a stolen machine.
+    pub(crate) fn ask_to_remove(
+        &self,
+        session: &Session,
+        members: &[MemberRow],
+        leaver: &MemberRow,
+    ) -> Result<()> {
+        if !is_last_spare(members, leaver) {
+            return Ok(());
+        }
+
+        let name = &leaver.name;
+        note(format!(
+            "Without {name}, the mesh goes from 3 validators to 1, and its ledger stops if that \
+             one is down."
+        ));
+        if self.yes || session.is_dry_run() || !is_interactive() {
+            return Ok(());
+        }
+        ensure!(
+            is_confirmed("Continue anyway?")?,
+            RefusedError(format!(
+                "{name} stays a member; invite another one first, or pass --yes"
+            ))
+        );
+        Ok(())
+    }
+}
+
+/// Returns whether a private mesh survives the loss of a validator now, but not without `leaver`.
+/// It has three validators only while it has three permanent members.
+fn is_last_spare(members: &[MemberRow], leaver: &MemberRow) -> bool {
+    let permanent: Vec<_> = members.iter().filter(|it| !it.is_temporary).collect();
+    leaver.is_validator
+        && permanent.len() == 3
+        && permanent.iter().all(|it| it.is_validator && it.is_online)
 }
 
 /// Returns one sentence for each loss. The list is empty if the network stays as robust as it is.

@@ -131,6 +131,13 @@ fn members_need_no_keys_and_survive_move_and_restore() {
         4,
         &["not an operator", "(ana)"],
     );
+    ana.wait_validators(3);
+    says(
+        &ana,
+        "mesh member remove cleo --dry-run",
+        0,
+        &["from 3 validators to 1"],
+    );
     says(&ben, "event broadcast why", 4, &["not an operator"]);
     let account = |name: &str| {
         ben.shell

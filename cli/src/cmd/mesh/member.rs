@@ -21,6 +21,7 @@ use serde::Serialize;
 use crate::exit::{RefusedError, UsageError};
 use crate::render::Output;
 use crate::screen::pool::{PoolAnswer, machine_table};
+use crate::seat_risk::Consent;
 use crate::session::{NODE_KEY, OPERATOR_KEY, Session};
 use crate::units::carbon;
 
@@ -46,6 +47,8 @@ pub(crate) enum Member {
         /// Name or node number of the member.
         #[arg(value_name = "NODE")]
         member: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -86,7 +89,7 @@ impl Member {
                 &list,
                 &session.client()?.call(routes::POOL),
             )),
-            Self::Remove { member } => remove(session, &list.members, &member),
+            Self::Remove { member, consent } => remove(session, &list.members, &member, &consent),
         }
     }
 }
@@ -213,7 +216,12 @@ fn member_row(member: &MemberRow, mesh_size: usize) -> Vec<String> {
     ]
 }
 
-fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output> {
+fn remove(
+    session: &Session,
+    members: &[MemberRow],
+    text: &str,
+    consent: &Consent,
+) -> Result<Output> {
     let node = session.node(text)?;
     let Some(member) = members.iter().find(|member| member.node == node) else {
         bail!(UsageError(format!(
@@ -231,6 +239,8 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
     };
 
     ensure_ledger_is_live(members)?;
+    consent.ask_to_remove(session, members, member)?;
+
     let name = &member.name;
     let client = session.client()?;
     let work_before = LocalWork::of(session, node);
