@@ -22,7 +22,7 @@ cd "$folder"
 
 {
     micromamba create --yes --quiet --prefix "$folder/llama" --override-channels --channel conda-forge 'llama.cpp=9222=cpu*'
-    npm install --prefix . --silent --no-audit --no-fund --ignore-scripts @modelcontextprotocol/client@2.6.0 openai@6.30.1 \
+    npm install --prefix . --silent --no-audit --no-fund --ignore-scripts @modelcontextprotocol/client@2.6.0 openai@7.83.0 \
         @modelcontextprotocol/server-memory@2026.8.31
 } >&2 &
 others=$!

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Shares compiled dependencies between clones on this machine, so that a clean checkout compiles only the workspace crates.
 #
-#   .tools/dependency-cache.sh restore   before a build: copies missing files from the cache to the target directory
-#   .tools/dependency-cache.sh save      after a build: copies new files to the cache, or replaces a cache from another build
+#   .tools/dependency-cache.sh restore   before a build: copies missing units from the cache to the target directory
+#   .tools/dependency-cache.sh save      after a build: copies new units to the cache, or replaces a cache from another build
 #
 # The cache key covers the lock file, the compiler and the profiles. Workspace crates are never cached: cargo identifies them only by
 # path and modification time, and would confuse two clones. The cache is optional.
@@ -25,41 +25,47 @@ cache="$caches/$key"
 target="${CARGO_TARGET_DIR:-target}/debug"
 stamp="$target/.dependencies-from"
 
-# Lists the dependency files in one of cargo's directories. Skips workspace crates (mesh30k*), and in `deps` everything that is not
-# a library.
+# Lists the finished units in a target directory, as build/PACKAGE/HASH. Skips workspace crates (mesh30k*).
 units() {
-    local name=(! -name 'mesh30k*')
-    [ "$(basename "$1")" != deps ] || name=(-name 'lib*' ! -name 'libmesh30k*')
-    (cd "$1" && find . -mindepth 1 -maxdepth 1 "${name[@]}" -printf '%f\n' | sort)
+    [ ! -d "$1/build" ] || (cd "$1" && find build -mindepth 4 -maxdepth 4 -path '*/fingerprint/*.json' ! -path 'build/mesh30k*' | cut -d / -f 1-3 | sort -u)
+}
+
+# Lists the libraries of the units on stdin.
+libraries() {
+    local unit
+    while read -r unit; do
+        compgen -G "$unit/out/lib*-${unit##*/}.*" || true
+    done
 }
 
 # Succeeds if the libraries that both directories have are identical. A library can be used only with the very files that it was compiled
 # against, and cargo does not notice when two builds with the same file names are mixed.
 is_same_build() {
     local file
-    [ -d "$1/deps" ] && [ -d "$2/deps" ] || return 0
-    for file in $(comm -12 <(units "$1/deps") <(units "$2/deps")); do
-        cmp -s "$1/deps/$file" "$2/deps/$file" || return 1
+    [ -d "$1" ] || return 0
+    for file in $(comm -12 <(units "$1") <(units "$2") | (cd "$1" && libraries)); do
+        cmp -s "$1/$file" "$2/$file" || return 1
     done
 }
 
-# Copies the files that `to` lacks. Each is renamed into place, and fingerprints come last. Cargo ignores a unit without a fingerprint,
-# so an interrupted copy is harmless. Libraries are hard-linked where possible, because cargo never modifies one in place.
+# Copies the units that `to` lacks. Each is renamed into place, so an interrupted copy is harmless. Libraries are hard-linked where
+# possible, because cargo never modifies one in place.
 transfer() {
-    local from=$1 to=$2 folder staging
+    local from=$1 to=$2 unit staging
     mkdir -p "$to"
     staging=$(mktemp -d "$to/.transfer.XXXXXX")
     trap "rm -rf '$staging'" EXIT
-    for folder in deps build .fingerprint; do
-        mkdir -p "$from/$folder" "$to/$folder" "$staging/$folder"
-        comm -23 <(units "$from/$folder") <(units "$to/$folder") >"$staging/missing"
-        (
-            cd "$from/$folder"
-            { [ "$folder" = deps ] && xargs -r -a "$staging/missing" cp -l -t "$staging/$folder" 2>/dev/null; } ||
-                xargs -r -a "$staging/missing" cp -a -f -t "$staging/$folder"
-        )
-        (cd "$staging/$folder" && xargs -r -a ../missing mv -n -t "$to/$folder")
-    done
+    comm -23 <(units "$from") <(units "$to") >"$staging/missing"
+    (
+        cd "$from"
+        libraries <"$staging/missing" | xargs -r cp -l --parents -t "$staging" 2>/dev/null || true
+        xargs -r -a "$staging/missing" cp -a --update --parents -t "$staging"
+    )
+    while read -r unit; do
+        rm -rf "${to:?}/$unit"
+        mkdir -p "$to/${unit%/*}"
+        mv "$staging/$unit" "$to/$unit"
+    done <"$staging/missing"
 }
 
 case "${1:-}" in
@@ -72,7 +78,7 @@ restore)
     echo "dependencies: restored from $cache" >&2
     ;;
 save)
-    [ -d "$target/.fingerprint" ] || exit 0
+    [ -d "$target/build" ] || exit 0
     mkdir -p "$caches"
     exec 9>"$caches/.lock"
     flock --nonblock 9 || exit 0 # another clone is saving

@@ -10,7 +10,8 @@
 # Asks before installing, unless CI=true or YES=1. With another package manager it prints the command to run and exits.
 set -euo pipefail
 
-rust_wanted=1.95.0
+rust_wanted=1.100.0
+node_wanted=26
 nextest_version=0.9.143
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
@@ -42,7 +43,7 @@ has_libclang() {
 
 has_rust() {
     local found
-    # `rustc --version` prints "rustc 1.95.0 (...)".
+    # `rustc --version` prints "rustc 1.100.0 (...)".
     has cargo && found=$(rustc --version 2>/dev/null | cut -d ' ' -f 2) &&
         [ "$(printf '%s\n%s\n' "$rust_wanted" "$found" | sort -V | head -n 1)" = "$rust_wanted" ]
 }
@@ -85,7 +86,8 @@ if ((level >= extended)); then
     { has skopeo && has umoci && has docker-registry; } ||
         lacks "skopeo, umoci and docker-registry (to test container images)" skopeo umoci docker-registry
     has ffmpeg || lacks "ffmpeg (to run as a native job)" ffmpeg
-    has npm || lacks "npm (to install model clients and Playwright)" npm
+    { has npm && [ "$(node --print 'parseInt(process.versions.node)')" -ge "$node_wanted" ]; } ||
+        die "these tests need Node.js $node_wanted or later, with npm; see https://nodejs.org"
     has chromium chromium-browser google-chrome || lacks "Chromium (to call a model from a page)" chromium
 fi
 if ((level >= soak)); then

@@ -14,7 +14,7 @@ defaults:
 
 env:
   # The version that .tools/release/with-toolchain.sh requires.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   CARGO_INCREMENTAL: 0
   CARGO_PROFILE_DEV_DEBUG: false
 

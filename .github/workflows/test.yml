@@ -45,7 +45,7 @@ jobs:
           make test
         env:
           # The runner's own Rust is newer than the oldest version that we support.
-          RUSTUP_TOOLCHAIN: 1.95.0
+          RUSTUP_TOOLCHAIN: 1.100.1
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         if: ${{ !cancelled() && matrix.user == 'root' }}
         with:

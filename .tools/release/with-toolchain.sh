@@ -3,7 +3,7 @@
 # The output needs glibc 2.28, runs on every CPU of that architecture and contains no local paths.
 set -euo pipefail
 
-rust=1.95.0
+rust=1.100.1
 gcc=14.3.0
 binutils=2.45.1
 glibc=2.28

@@ -3,7 +3,7 @@
 use borsh::{BorshDeserialize, BorshSerialize, io};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::codec::encode;
 use crate::keys::PublicKey;
@@ -14,7 +14,7 @@ pub const MAX_KEYS: usize = 16;
 
 /// The keys of a policy. A single key, the common case, is stored without a heap allocation,
 /// because a block reads and writes thousands of policies.
-pub type Keys = SmallVec<[PublicKey; 1]>;
+pub type Keys = SmallVec<PublicKey, 1>;
 
 /// A threshold multisig policy: at least `threshold` of the keys must sign.
 #[derive(
@@ -42,7 +42,7 @@ impl KeyPolicy {
     pub fn single(key: PublicKey) -> Self {
         Self {
             threshold: 1,
-            keys: smallvec![key],
+            keys: Keys::from([key]),
         }
     }
 

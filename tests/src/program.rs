@@ -13,13 +13,13 @@ pub const PROGRAM_VARIABLE: &str = "CARGO_BIN_EXE_mesh30k";
 pub fn program() -> PathBuf {
     let named = std::env::var_os(PROGRAM_VARIABLE).map(PathBuf::from);
     let found = named.unwrap_or_else(|| {
-        // The current executable is target/debug/deps/TEST or target/debug/HELPER, so search two
-        // parent directories.
+        // The current executable is target/debug/build/PACKAGE/HASH/out/TEST or
+        // target/debug/HELPER, so search five parent directories.
         let test = std::env::current_exe().expect("a running test has a path");
         let folders = test
             .ancestors()
             .skip(1)
-            .take(2)
+            .take(5)
             .map(|folder| folder.join("mesh30k"));
         folders
             .into_iter()

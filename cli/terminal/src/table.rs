@@ -65,7 +65,7 @@ fn fitted(
     };
     let mut table = Table::new();
     table
-        .load_preset(NOTHING)
+        .load_style(NOTHING)
         .set_header(headings.iter().copied().enumerate().map(fit));
     table.add_rows(
         rows.iter()

@@ -11,8 +11,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use openraft_rand::rngs::SmallRng;
 use parking_lot::Mutex;
+use rand::rngs::SmallRng;
 
 /// The task id of the future that was passed to [`block_on`].
 const MAIN: u64 = 0;

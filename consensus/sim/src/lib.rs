@@ -29,8 +29,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use openraft::{AsyncRuntime, Instant as _, OptionalSend, TokioRuntime};
-use openraft_rand::SeedableRng;
-use openraft_rand::rngs::SmallRng;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 
 pub use executor::{elapsed, schedule_hash};
 pub use time::{SimInstant, Sleep, TimedOut, Timeout};

@@ -1,9 +1,11 @@
 //! Frames of Raft requests and responses: a version, the sender and a body.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mesh30k_ledger::keys::Signature;
+use postcard::{DeserializerError, SerializerError, UnexpectedEnd};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -35,13 +37,13 @@ pub enum PeerRejected {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
     #[error(transparent)]
-    Encode(postcard::Error),
+    Encode(SerializerError<Infallible, Infallible>),
     #[error("empty frame")]
     Empty,
     #[error("frame version {found}, expected {FRAME_VERSION}")]
     Version { found: u8 },
-    #[error("malformed frame: {0}")]
-    Malformed(postcard::Error),
+    #[error("malformed frame: {0:?}")]
+    Malformed(DeserializerError<UnexpectedEnd, Infallible>),
     #[error("malformed frame: {bytes} trailing bytes")]
     Trailing { bytes: usize },
 }
@@ -67,8 +69,7 @@ pub(crate) type ResponseBody = (Response, Option<Proof>, Option<Signature>);
 
 /// Encodes a frame as version, sender and body.
 pub(crate) fn encode<T: Serialize>(sender: Sender, body: &T) -> Result<Bytes, FrameError> {
-    let head = postcard::to_stdvec(&(FRAME_VERSION, sender)).map_err(FrameError::Encode)?;
-    postcard::to_extend(body, head)
+    postcard::to_vec(&(FRAME_VERSION, sender, body))
         .map(Bytes::from)
         .map_err(FrameError::Encode)
 }

@@ -63,7 +63,8 @@ impl MetaTable {
             return Err(damaged("it does not match its hash".to_owned()));
         }
 
-        let (value, rest) = postcard::take_from_bytes(body).map_err(|e| damaged(e.to_string()))?;
+        let (value, rest) =
+            postcard::take_from_bytes(body).map_err(|e| damaged(format!("{e:?}")))?;
         if rest.is_empty() {
             Ok(Some(value))
         } else {
@@ -79,7 +80,7 @@ impl MetaTable {
         value: &T,
     ) -> Result<(), LogError> {
         let key = self.key(tag);
-        let body = postcard::to_stdvec(value).map_err(|e| self.damaged(what, e.to_string()))?;
+        let body = postcard::to_vec(value).map_err(|e| self.damaged(what, e.to_string()))?;
         let mut record = Vec::with_capacity(HEAD_BYTES + body.len());
         record.push(FORMAT);
         record.extend_from_slice(hash(&key, &body).as_bytes());

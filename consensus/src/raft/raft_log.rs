@@ -457,12 +457,12 @@ impl RaftLog {
     }
 
     fn encode(&self, entry: &Entry) -> Result<Vec<u8>, LogError> {
-        postcard::to_stdvec(entry).map_err(|e| self.unreadable("entry", e.to_string()))
+        postcard::to_vec(entry).map_err(|e| self.unreadable("entry", e.to_string()))
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<Entry, LogError> {
         let (entry, rest) = postcard::take_from_bytes(bytes)
-            .map_err(|e| self.unreadable("entry", e.to_string()))?;
+            .map_err(|e| self.unreadable("entry", format!("{e:?}")))?;
         if rest.is_empty() {
             Ok(entry)
         } else {

@@ -225,7 +225,7 @@ impl Disk {
             action: "encode a batch",
             reason,
         };
-        let record = postcard::to_stdvec(batch).map_err(|e| failed(e.to_string()))?;
+        let record = postcard::to_vec(batch).map_err(|e| failed(e.to_string()))?;
         let length = u32::try_from(record.len()).map_err(|e| failed(e.to_string()))?;
 
         self.wal.extend_from_slice(&length.to_be_bytes());

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};

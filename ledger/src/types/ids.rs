@@ -59,31 +59,45 @@ macro_rules! number {
 
 number!(
     /// A node's sequential id on the ledger. Starts at 1 and is never reused.
-    NodeId, u64, "node"
+    NodeId,
+    u64,
+    "node"
 );
 number!(
     /// An agent's sequential id on the ledger. Starts at 1 and is never reused.
-    AgentId, u64, "agent"
+    AgentId,
+    u64,
+    "agent"
 );
 number!(
     /// A sector id, starting at 0.
-    SectorId, u32, "sector"
+    SectorId,
+    u32,
+    "sector"
 );
 number!(
     /// A proposal's sequential id, starting at 1.
-    ProposalId, u64, "proposal"
+    ProposalId,
+    u64,
+    "proposal"
 );
 number!(
     /// A block height. The first block after the genesis has height 1.
-    Height, u64, "height"
+    Height,
+    u64,
+    "height"
 );
 number!(
     /// An epoch number. It increases with each change of the validator set.
-    Epoch, u32, "epoch"
+    Epoch,
+    u32,
+    "epoch"
 );
 number!(
     /// A round number. It increases with each restart of the chain.
-    Round, u32, "round"
+    Round,
+    u32,
+    "round"
 );
 /// A cluster id: a sector and an index within it, written `sector-index`.
 #[derive(

@@ -38,7 +38,9 @@ impl Sensors {
             .inspect_err(|error| tracing::warn!(%error, "some hardware is unknown"))
             .ok();
 
-        let mut thermometers: Vec<Component> = Components::new_with_refreshed_list().into();
+        let mut thermometers = Components::new_with_refreshed_list()
+            .inspect_err(|error| tracing::debug!(%error, "the temperature is unknown"))
+            .map_or_default(Vec::from);
         thermometers.retain(|thermometer| {
             CPU_LABELS
                 .iter()
@@ -118,8 +120,9 @@ impl Sensors {
 
     fn read_slow(&mut self) {
         let readings = &mut self.readings;
-        let mut system = System::new();
-        system.refresh_memory();
+        let (total_bytes, available_bytes) = read_memory()
+            .inspect_err(|error| tracing::warn!(%error, "the memory is unknown"))
+            .unwrap_or_default();
 
         let limit_bytes = self
             .files
@@ -128,13 +131,10 @@ impl Sensors {
         let memory_bytes = limit_bytes
             .into_iter()
             .chain(self.allocation.memory_bytes)
-            .fold(system.total_memory(), u64::min);
+            .fold(total_bytes, u64::min);
         readings.memory_mib = memory_bytes >> 20;
-        readings.available_memory_mib = system.available_memory().min(memory_bytes) >> 20;
-        readings.used_memory_mib = system
-            .total_memory()
-            .saturating_sub(system.available_memory())
-            >> 20;
+        readings.available_memory_mib = available_bytes.min(memory_bytes) >> 20;
+        readings.used_memory_mib = total_bytes.saturating_sub(available_bytes) >> 20;
 
         // The data directory may not exist yet.
         let disk = self
@@ -159,4 +159,11 @@ impl Sensors {
             charge_percent: battery.charge_percent,
         });
     }
+}
+
+/// Returns the machine's total and available memory, in bytes.
+fn read_memory() -> Result<(u64, u64), sysinfo::Error> {
+    let mut system = System::new()?;
+    system.refresh_memory();
+    Ok((system.total_memory(), system.available_memory()))
 }

@@ -103,7 +103,7 @@ fn read_postcard<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Option<(Vec<u
     let value: T = postcard::from_bytes(bytes).ok()?;
     // Some of these types lack `Debug`, and JSON cannot express every map.
     Some((
-        postcard::to_stdvec(&value).ok()?,
+        postcard::to_vec(&value).ok()?,
         serde_json::to_string(&value).unwrap_or_default(),
     ))
 }
@@ -222,7 +222,7 @@ fn complete_postcard<T: DeserializeOwned + Serialize>(start: &[u8]) -> Result<Co
             Ok(value) => {
                 bytes.truncate(end);
                 // A sample must be the canonical encoding of its value.
-                if postcard::to_stdvec(&value).expect("a decoded value can be encoded") != bytes {
+                if postcard::to_vec(&value).expect("a decoded value can be encoded") != bytes {
                     return Err(Rejected::Invalid);
                 }
                 return Ok(Completed {
@@ -230,11 +230,13 @@ fn complete_postcard<T: DeserializeOwned + Serialize>(start: &[u8]) -> Result<Co
                     bytes,
                 });
             }
-            Err(postcard::Error::SerdeDeCustom) if end <= given => {
+            Err(postcard::DeserializerError::Custom(_)) if end <= given => {
                 return Err(Rejected::UnknownVariant);
             }
             // The member of a Raft vote is encoded as an `Option`, but `None` is rejected.
-            Err(postcard::Error::SerdeDeCustom) if bytes[end - 1] == 0 => bytes[end - 1] = 1,
+            Err(postcard::DeserializerError::Custom(_)) if bytes[end - 1] == 0 => {
+                bytes[end - 1] = 1
+            }
             Err(_) => return Err(Rejected::Invalid),
         }
     }

@@ -7,7 +7,7 @@ use mesh30k_consensus::finality::TrackerConfig;
 use mesh30k_consensus::finality::agreement::{Agreement, Ballot, Stance};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{BlockId, Epoch, Hash, Height, NodeId, Round, TimeMs};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::fixture::Fixture;

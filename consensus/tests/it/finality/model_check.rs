@@ -23,7 +23,7 @@ use mesh30k_ledger::finality::Phase;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{BlockId, Epoch, Hash, Height, NodeId, Round, TimeMs};
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 

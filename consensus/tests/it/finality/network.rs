@@ -12,7 +12,7 @@ use mesh30k_consensus::finality::{
 };
 use mesh30k_ledger::finality::{Certificate, SignedVote};
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, Round, TimeMs};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::fixture::{Executed, Fixture, START_MS, commitment};

@@ -6,7 +6,7 @@ use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::fixture::{Executed, Fixture, START_MS, commitment};

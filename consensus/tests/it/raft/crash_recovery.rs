@@ -8,7 +8,7 @@ use std::sync::mpsc::sync_channel;
 use mesh30k_consensus::storage::{
     KvStore, RocksMemory, RocksStore, StoreError, Table, WriteBatch, abort_on_fatal,
 };
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const NOTE: &str = "SYNCED";

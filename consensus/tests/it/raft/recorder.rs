@@ -108,11 +108,7 @@ impl Recorder {
     fn persist(&self) {
         if self.keeps != Keeps::Nothing {
             let mut batch = WriteBatch::new();
-            batch.put(
-                Table::State,
-                KEY,
-                postcard::to_stdvec(&self.durable).unwrap(),
-            );
+            batch.put(Table::State, KEY, postcard::to_vec(&self.durable).unwrap());
             // Ignore errors. Writes fail only after a simulated crash, when a real process would no
             // longer be running.
             self.kv.write(&batch).ok();
@@ -137,7 +133,7 @@ impl Application for Recorder {
     }
 
     fn snapshot(&mut self) -> io::Result<AppSnapshot> {
-        let bytes = postcard::to_stdvec(&self.durable).map_err(io::Error::other)?;
+        let bytes = postcard::to_vec(&self.durable).map_err(io::Error::other)?;
         Ok(AppSnapshot {
             position: self.durable.position,
             bytes,

@@ -6,7 +6,7 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::ProposalId;
 use proptest::prelude::*;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
 

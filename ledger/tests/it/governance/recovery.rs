@@ -18,7 +18,7 @@ use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, ProposalId, Scope, Uftns};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 const FREEZE_MS: u64 = 72 * 3_600_000;

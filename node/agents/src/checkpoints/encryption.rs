@@ -35,10 +35,10 @@ impl EncryptedCheckpoint {
     ) -> io::Result<Self> {
         let mut nonce = [0; 24];
         getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
-        let plain = postcard::to_stdvec(content).map_err(io::Error::other)?;
+        let plain = postcard::to_vec(content).map_err(io::Error::other)?;
         let ciphertext = XChaCha20Poly1305::new(key.into())
             .encrypt(
-                XNonce::from_slice(&nonce),
+                &XNonce::from(nonce),
                 Payload {
                     msg: &plain,
                     aad: &encode(&(agent, version)),
@@ -67,7 +67,7 @@ impl EncryptedCheckpoint {
             aad: &encode(&(agent, self.version)),
         };
         let plain = XChaCha20Poly1305::new(key.into())
-            .decrypt(XNonce::from_slice(&self.nonce), payload)
+            .decrypt(&XNonce::from(self.nonce), payload)
             .ok()?;
         postcard::from_bytes(&plain).ok()
     }

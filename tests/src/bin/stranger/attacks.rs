@@ -83,7 +83,7 @@ pub(crate) async fn usurp(aim: &AttackTarget) -> Result<u64> {
                 leader_commit: None,
             };
             // The frame is the version, the sender, the `Append` variant, and no proof of election.
-            let frame = postcard::to_stdvec(&(
+            let frame = postcard::to_vec(&(
                 1_u8,
                 number,
                 StoreId::from(store_id.0),

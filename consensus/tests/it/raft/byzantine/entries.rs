@@ -280,7 +280,7 @@ fn leader_can_pass_on_the_log_index_of_earlier_snapshots() {
             term: leader.term,
             index: 3 << 31,
         };
-        let state = postcard::to_stdvec(&Recorded {
+        let state = postcard::to_vec(&Recorded {
             position: Some(position),
             entries: Vec::new(),
         })

@@ -79,7 +79,7 @@ impl Transport for Port {
                 let attestation = hash.map(|hash| key(target).sign(&hash.0));
                 let frame: Frame<Answer> =
                     (1, target, StoreId([0; 8]), (response, None, attestation));
-                return Ok(postcard::to_stdvec(&frame).unwrap().into());
+                return Ok(postcard::to_vec(&frame).unwrap().into());
             }
             // Honest members respond later than liars.
             SimRuntime::sleep(Duration::from_millis(1)).await;
@@ -261,7 +261,7 @@ impl Mesh {
             Request::Snapshot { .. } => RaftLane::Snapshot,
             _ => RaftLane::Vote,
         };
-        let frame = postcard::to_stdvec(&(1_u8, from, StoreId([0; 8]), request, proof)).unwrap();
+        let frame = postcard::to_vec(&(1_u8, from, StoreId([0; 8]), request, proof)).unwrap();
         let mut answers = BTreeMap::new();
         for (member, group) in &self.groups {
             let (.., answer): Frame<Answer> =

@@ -11,7 +11,7 @@ use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
 use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::disk::{DiskLatency, flusher};

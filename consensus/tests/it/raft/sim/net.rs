@@ -15,7 +15,7 @@ use mesh30k_raft_sim::{SimRuntime, elapsed};
 use openraft::async_runtime::OneshotSender;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 type C = RaftConfig<SimRuntime>;

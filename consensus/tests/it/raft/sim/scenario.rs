@@ -10,7 +10,7 @@ use mesh30k_consensus::raft::{Group, ProposeError};
 use mesh30k_raft_sim::{SimRuntime, schedule_hash};
 use openraft::type_config::AsyncRuntime;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use super::cluster::{Cluster, Faults};
 use super::net::{Conditions, Net};

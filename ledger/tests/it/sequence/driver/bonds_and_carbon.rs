@@ -12,7 +12,7 @@ use mesh30k_ledger::operation::{
     SignalEmergency, SignalVersion, TransferCredits, Unbond,
 };
 use mesh30k_ledger::types::{AccountId, Disaster, Hardware, Hash, Purpose};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 const DUTIES: [StakeRole; 3] = [StakeRole::Validator, StakeRole::Host, StakeRole::Reviewer];

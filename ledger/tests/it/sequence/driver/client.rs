@@ -14,7 +14,7 @@ use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Scope, TimeMs, TxId};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 

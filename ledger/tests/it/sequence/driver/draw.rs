@@ -13,7 +13,7 @@ use mesh30k_ledger::operation::{
 use mesh30k_ledger::types::{
     AccountId, Capabilities, Hash, NodeId, Purpose, Scope, SectorId, TimeMs, Uftns,
 };
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 /// The maximum number of agents that the clients register.

@@ -6,7 +6,7 @@ use crate::common::{id_of, key};
 use mesh30k_ledger::features::escrow::{Attestation, MandateTerms};
 use mesh30k_ledger::operation::{EscrowOpen, Operation, ProveFalseReceipt};
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 impl Client {

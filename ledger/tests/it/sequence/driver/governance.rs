@@ -15,7 +15,7 @@ use mesh30k_ledger::operation::{
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, Hash, ProposalId, Uftns};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 /// A proposal that is not settled.

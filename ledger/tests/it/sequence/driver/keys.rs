@@ -9,7 +9,7 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{AttestSector, Operation, RotateKey};
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, PERIOD_MS, SectorId};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 impl Client {

@@ -11,7 +11,7 @@ use mesh30k_ledger::operation::{
 };
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{AccountId, Contribution, Hash, NodeId, Uftns};
-use rand::Rng;
+use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 /// A listing, as known to its seller.

@@ -34,7 +34,7 @@ use mesh30k_ledger::signing::{ChainContext, KeyedSignature};
 use mesh30k_ledger::state::{ChangeSet, MemoryState};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, ElectedRole, Epoch, Hash, NodeId, Round, TimeMs, Uftns};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
 

@@ -9,7 +9,7 @@ use mesh30k_emulator::{ProcessingModel, Replay, ReplayedLink};
 use mesh30k_ledger::types::AgentClass;
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 use proptest::prelude::*;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 /// Returns the fraction of events whose delay was within the predicted lead time, excluding a

@@ -1,7 +1,7 @@
 //! The encrypted key file format. This module performs no I/O.
 
 use chacha20poly1305::aead::{Aead as _, KeyInit as _, Payload};
-use chacha20poly1305::{ChaCha20Poly1305, Key, Nonce};
+use chacha20poly1305::{ChaCha20Poly1305, Nonce};
 use ed25519_dalek::SigningKey;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
@@ -74,7 +74,7 @@ impl KeyFile {
             aad: &file.associated_data(),
         };
         file.ciphertext = cipher
-            .encrypt(Nonce::from_slice(nonce), payload)
+            .encrypt(&Nonce::from(file.nonce), payload)
             .map_err(Defect::Cipher)?;
         Ok(file)
     }
@@ -89,7 +89,7 @@ impl KeyFile {
             aad: &self.associated_data(),
         };
         let opened = cipher
-            .decrypt(Nonce::from_slice(&self.nonce), payload)
+            .decrypt(&Nonce::from(self.nonce), payload)
             .map_err(|_| OpenError::Wrong)?;
         let opened = Zeroizing::new(opened);
 
@@ -138,7 +138,7 @@ impl KeyFile {
 
     fn cipher(&self, passphrase: &Passphrase) -> Result<ChaCha20Poly1305, Defect> {
         let key = self.kdf.derive(passphrase.as_bytes(), &self.salt)?;
-        Ok(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
+        Ok(ChaCha20Poly1305::new((&*key).into()))
     }
 
     /// Returns the AEAD associated data. It makes any change to the KDF parameters, public key or

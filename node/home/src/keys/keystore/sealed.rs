@@ -8,7 +8,7 @@
 use std::io::{self, ErrorKind, Read, Write};
 
 use chacha20poly1305::aead::{Aead as _, KeyInit as _};
-use chacha20poly1305::{ChaCha20Poly1305, Key, Nonce};
+use chacha20poly1305::{ChaCha20Poly1305, Nonce};
 use zeroize::Zeroizing;
 
 use super::kdf::Kdf;
@@ -199,7 +199,7 @@ fn cipher(passphrase: Option<&Passphrase>, salt: &[u8; 32]) -> io::Result<ChaCha
             .map_err(io::Error::other)?,
         None => Zeroizing::new(*salt),
     };
-    Ok(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
+    Ok(ChaCha20Poly1305::new((&*key).into()))
 }
 
 fn nonce(record: u64) -> Nonce {

@@ -9,7 +9,9 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write as _};
 
 use mesh30k_types::connectivity::{SUBNET_BITS, rank_address};
-use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_core::{
+    Emitable as _, NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+};
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{
     InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
@@ -71,7 +73,7 @@ fn named(name: &str) -> LinkMessage {
 fn new_pair() -> RouteNetlinkMessage {
     let mut link = named(INTERFACE);
     link.header.index = INTERFACE_INDEX;
-    let peer = InfoData::Veth(InfoVeth::Peer(named(OTHER_END)));
+    let peer = InfoData::Veth(vec![InfoVeth::Peer(named(OTHER_END))]);
     link.attributes.push(LinkAttribute::LinkInfo(vec![
         LinkInfo::Kind(InfoKind::Veth),
         LinkInfo::Data(peer),
@@ -118,9 +120,8 @@ fn local_route(other: u32, own: u32) -> RouteNetlinkMessage {
 fn send(kernel: &mut File, request: RouteNetlinkMessage) -> io::Result<()> {
     let mut message = NetlinkMessage::from(request);
     message.header.flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE;
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).map_err(io::Error::other)?;
     kernel.write_all(&bytes)?;
 
     let mut answer = vec![0; ANSWER_BYTES_MAX];

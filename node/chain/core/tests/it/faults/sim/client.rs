@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::genesis::{START_MS, account_of, key};

@@ -37,7 +37,7 @@ use mesh30k_consensus::raft::Timing;
 use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use attacker::{Abuse, Takeover};
 use client::{Client, Closing, Logs};

@@ -15,7 +15,7 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_raft_sim::SimRuntime;
 use openraft::type_config::AsyncRuntime;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::clock::Clock;

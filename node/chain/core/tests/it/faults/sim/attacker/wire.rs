@@ -219,7 +219,7 @@ impl<RT: AsyncRuntime> Wire<RT> {
             group,
             ..
         } = self.credentials;
-        let frame = postcard::to_stdvec(&(VERSION, node.0, store_id, tag, body)).unwrap();
+        let frame = postcard::to_vec(&(VERSION, node.0, store_id, tag, body)).unwrap();
         let sent = self
             .transport
             .call(to.0, group, lane, frame.into(), TIMEOUT);
