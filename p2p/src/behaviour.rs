@@ -1,5 +1,10 @@
 //! The combined libp2p network behaviour and the construction of the swarm.
 
+#![expect(
+    unreachable_code,
+    reason = "the `NetworkBehaviour` derive forwards events of the type `!`"
+)]
+
 use std::net::Ipv4Addr;
 use std::num::NonZeroUsize;
 use std::sync::Arc;

@@ -267,13 +267,8 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
         .map(|c| c.to_digit(16).and_then(|d| u8::try_from(d).ok()))
         .collect();
     let digits = digits?;
-    if digits.len() % 2 == 1 {
+    let (pairs, []) = digits.as_chunks() else {
         return None;
-    }
-    Some(
-        digits
-            .chunks_exact(2)
-            .map(|pair| (pair[0] << 4) | pair[1])
-            .collect(),
-    )
+    };
+    Some(pairs.iter().map(|[high, low]| (high << 4) | low).collect())
 }

@@ -137,7 +137,8 @@ mod tests {
         fn derived_names_are_valid(host in "\\PC{0,80}|[a-z0-9 -]{0,80}", number: usize) {
             let name = MemberName::from_hostname(&host);
             for name in [name.numbered(number), name] {
-                prop_assert_eq!(name.as_str().parse(), Ok(name.clone()));
+                let parsed = name.as_str().parse();
+                prop_assert_eq!(parsed, Ok(name));
             }
         }
     }

@@ -23,7 +23,7 @@ pub(crate) struct Sensors {
     files: Option<SystemFiles>,
     allocation: Allocation,
     data_dir: PathBuf,
-    thermometers: Vec<Component>,
+    thermometers: Option<Components>,
     cpu_times: Option<CpuTimes>,
     cpu_read: TimeMs,
     slow_read: TimeMs,
@@ -38,14 +38,9 @@ impl Sensors {
             .inspect_err(|error| tracing::warn!(%error, "some hardware is unknown"))
             .ok();
 
-        let mut thermometers = Components::new_with_refreshed_list()
+        let thermometers = Components::new_with_refreshed_list()
             .inspect_err(|error| tracing::debug!(%error, "the temperature is unknown"))
-            .map_or_default(Vec::from);
-        thermometers.retain(|thermometer| {
-            CPU_LABELS
-                .iter()
-                .any(|word| thermometer.label().to_lowercase().contains(word))
-        });
+            .ok();
 
         // On Linux, this respects the CPU affinity and the cgroup's CPU quota.
         let cores = available_parallelism()
@@ -144,10 +139,8 @@ impl Sensors {
             .find_map(|dir| rustix::fs::statvfs(dir).ok());
         readings.disk_free_mib = disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20);
 
-        for thermometer in &mut self.thermometers {
-            thermometer.refresh();
-        }
-        let degrees = self.thermometers.iter().filter_map(Component::temperature);
+        let thermometers = self.thermometers.iter_mut().flatten();
+        let degrees = thermometers.filter_map(read_cpu_celsius);
         readings.temperature_c = degrees
             .filter(|celsius| (1.0..125.0).contains(celsius))
             .map(|celsius| celsius as u32)
@@ -159,6 +152,16 @@ impl Sensors {
             charge_percent: battery.charge_percent,
         });
     }
+}
+
+/// Reads a thermometer if it belongs to the CPU.
+fn read_cpu_celsius(thermometer: &mut Component) -> Option<f32> {
+    let label = thermometer.label().to_lowercase();
+    if !CPU_LABELS.iter().any(|word| label.contains(word)) {
+        return None;
+    }
+    thermometer.refresh();
+    thermometer.temperature()
 }
 
 /// Returns the machine's total and available memory, in bytes.

@@ -7,7 +7,7 @@ use crate::records::{Position, Record, Records, split_line};
 use crate::{Fault, Number, TableError};
 
 /// Of separators that fit equally well, the last wins: commas are the most common inside values.
-const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
+const SEPARATORS: [u8; 3] = *b",;\t";
 const SAMPLE_ROWS: usize = 100;
 const SAMPLE_COMMENTS_MAX: usize = 1000;
 

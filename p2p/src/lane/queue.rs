@@ -40,7 +40,7 @@ impl Budget {
     pub(crate) fn take(&self, amount: usize) -> bool {
         let add = |used: usize| used.checked_add(amount).filter(|&sum| sum <= self.max);
         self.used
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, add)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, add)
             .is_ok()
     }
 

@@ -221,7 +221,7 @@ async fn peer_that_has_dropped_the_gossip_stream_is_disconnected_without_a_ban()
 
     let control = node.control.clone();
     let publisher = tokio::spawn(async move {
-        for number in 0_u32.. {
+        for number in 0..u32::MAX {
             let message = number.to_be_bytes().repeat(1 << 10);
             let _ = control.publish("block", message.into());
             sleep(Duration::from_millis(1)).await;

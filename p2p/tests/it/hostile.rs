@@ -1,5 +1,10 @@
 //! Tests with an adversarial peer that completes the handshake and then misbehaves on a lane.
 
+#![expect(
+    unreachable_code,
+    reason = "the `NetworkBehaviour` derive forwards events of the type `!`"
+)]
+
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -92,7 +92,7 @@ impl Member {
     /// Publishes until `other` receives a message.
     async fn gossips_to(&self, other: &mut Self) {
         let publish = async {
-            for n in 0_u32.. {
+            for n in 0..u32::MAX {
                 self.control.publish(TOPIC, n.to_string().into()).unwrap();
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }

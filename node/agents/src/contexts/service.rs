@@ -194,7 +194,7 @@ impl ContextService {
 
     async fn run_rounds(&self) {
         let mut due = monotonic();
-        for round in 0.. {
+        for round in 0..usize::MAX {
             while !self.is_round_due(due) {
                 sleep(TICK).await;
             }

@@ -57,7 +57,7 @@ impl DialBackClient {
         let mut checked_at = Instant::now();
         let mut pause = ASK_AGAIN;
         let mut peers_connected = 0;
-        for turn in 0_usize.. {
+        for turn in 0..usize::MAX {
             let connected = self.control.counters().node.peers_connected;
             if std::mem::replace(&mut peers_connected, connected) != connected {
                 pause = pause.min(ASK_EVERY);

@@ -155,7 +155,10 @@ fn run(load: &[f64], seed: usize, regression: Option<(Metric, f64)>) -> Vec<Opti
         .suggest(now, &parameters, 6);
         suggestion.map(|suggestion| suggestion.regression.metric)
     };
-    load.chunks_exact(24)
+    load.as_chunks::<24>()
+        .0
+        .iter()
+        .map(<[_; 24]>::as_slice)
         .enumerate()
         .map(simulate_day)
         .collect()
@@ -171,7 +174,7 @@ mod extended {
         let mut alarms = 0;
         for (seed, load) in loads().iter().flat_map(|load| [load; 6]).enumerate() {
             // The detector is silent until it has enough days, so those must not count in its favour.
-            for week in run(load, seed, None)[DAYS_NEEDED - 1..].chunks_exact(7) {
+            for week in run(load, seed, None)[DAYS_NEEDED - 1..].as_chunks::<7>().0 {
                 weeks += 1;
                 alarms += u32::from(week.iter().any(Option::is_some));
             }
@@ -197,7 +200,8 @@ mod extended {
         for (metric, factor, required_percent) in cases {
             let months = loads
                 .iter()
-                .flat_map(|load| load.chunks_exact((ONSET_DAY + 7) * 24));
+                .flat_map(|load| load.as_chunks::<{ (ONSET_DAY + 7) * 24 }>().0)
+                .map(|month| month.as_slice());
             let delay = |(seed, month)| {
                 run(month, seed, Some((metric, factor)))[ONSET_DAY..]
                     .iter()

@@ -1,5 +1,10 @@
 //! A libp2p peer with its own implementation of the protocols. It ignores all of mesh30k's limits.
 
+#![expect(
+    unreachable_code,
+    reason = "the `NetworkBehaviour` derive forwards events of the type `!`"
+)]
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};

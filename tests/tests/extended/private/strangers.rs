@@ -1,5 +1,10 @@
 //! A peer without an invitation tries every protocol of a private mesh.
 
+#![expect(
+    unreachable_code,
+    reason = "the `NetworkBehaviour` derive forwards events of the type `!`"
+)]
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

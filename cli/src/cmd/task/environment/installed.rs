@@ -318,7 +318,7 @@ impl Site<'_> {
 
         // conda installs its own Python.
         let header = format!("include/python{}/patchlevel.h", self.python);
-        let header = Some(self.prefix.join(header)).filter(|_| self.is_shared)?;
+        let header = self.is_shared.then(|| self.prefix.join(header))?;
         let text = fs::read_to_string(header).ok()?;
         let (_, rest) = text.split_once("#define PY_MICRO_VERSION")?;
         rest.split_whitespace().next()?.parse().ok()

@@ -243,7 +243,7 @@ impl Mounts {
 
     /// Returns the path at which the job should see a project, or warns if no job can have it.
     pub(crate) fn working_dir(&self) -> Option<String> {
-        let top = Some(&self.root.top).filter(|_| self.root.is_project)?;
+        let top = self.root.is_project.then_some(&self.root.top)?;
         let path = top.to_str().filter(|path| check_working_dir(path).is_ok());
         if path.is_none() {
             note(format_args!(

@@ -58,7 +58,7 @@ fn leadership_without_majority_is_refused_and_named() {
             mesh.is_refused(
                 attacker,
                 &heartbeat(term, attacker),
-                Some(&proof).filter(|_| term % 2 == 0),
+                (term % 2 == 0).then_some(&proof),
                 "",
             )
             .await;

@@ -221,7 +221,10 @@ impl Client {
             // The host's own readings are random, because they must move no money.
             energy_mj: rng.random(),
             energy_method: EnergyMethod::Tdp,
-            intensity_mg_per_kwh: Some(rng.random_range(0..2_050_000)).filter(|_| rng.random()),
+            intensity_mg_per_kwh: {
+                let intensity = rng.random_range(0..2_050_000);
+                rng.random::<bool>().then_some(intensity)
+            },
             model: None,
             host: agent.node,
             agent: agent.id,

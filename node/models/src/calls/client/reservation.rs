@@ -119,7 +119,7 @@ impl Reservation {
         if let Err(reserved) =
             self.shared
                 .reserved_uftns
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
         {
             return Err(Failure::budget(format!(
                 "this request may cost {cost}, but the node's account {account} has only {} \

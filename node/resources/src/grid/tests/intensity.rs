@@ -273,9 +273,8 @@ fn reads_latest_response_from_file() {
 fn key_is_sent_only_to_trusted_tls_server() {
     let certificate = concat!(env!("CARGO_MANIFEST_DIR"), "/data/loopback.crt");
     let private = PrivatePkcs8KeyDer::from(include_bytes!("../../../data/loopback.der").to_vec());
-    let config =
-        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config = config
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth();

@@ -82,10 +82,6 @@ renumbered! { OldEffect => Effect {
 } }
 
 #[derive(Clone, BorshDeserialize, Deserialize)]
-#[expect(
-    dead_code,
-    reason = "the history shows only the recipient and the memo"
-)]
 pub(super) struct Schedule {
     pub(super) to: AccountId,
     amount: Uftns,

@@ -140,7 +140,7 @@ async fn base_python(session: &Session, pip: &PipLock, prefix: &str) -> Result<S
         if wanted == Some(patch) {
             return Ok(python);
         }
-        suitable = Some(python).filter(|_| patch >= patch_min);
+        suitable = (patch >= patch_min).then_some(python);
     }
 
     if let Some(patch) = wanted {

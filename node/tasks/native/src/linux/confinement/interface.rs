@@ -130,7 +130,7 @@ fn send(kernel: &mut File, request: RouteNetlinkMessage) -> io::Result<()> {
     let answer =
         NetlinkMessage::<RouteNetlinkMessage>::deserialize(&answer).map_err(io::Error::other)?;
     match answer.payload {
-        NetlinkPayload::Error(acknowledgement) if acknowledgement.code.is_none() => Ok(()),
+        NetlinkPayload::Error(acknowledgement) if acknowledgement.is_ack() => Ok(()),
         NetlinkPayload::Error(error) => Err(error.to_io()),
         _ => Err(ErrorKind::InvalidData.into()),
     }
