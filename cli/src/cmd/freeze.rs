@@ -179,20 +179,22 @@ fn send(wallet: &Wallet, key: &str, request: &Request) -> Result<Output> {
             note("The freeze is in force on this node, which passes it on to the others.");
         }
     };
+    let accepted = Once::new();
     let recorded = if operators.is_ok_and(|operators| operators.threshold > 1) {
         let order = order::sign(wallet, request, now)?;
         if order.missing > 0 {
             return Ok(order::report_open(&order));
         }
-        say_is_in_force();
+        accepted.call_once(say_is_in_force);
         wallet.wait_final(order.id, timeout)
     } else {
-        let once = Once::new();
-        wallet.execute_emergency(op, timeout, now, |_| once.call_once(say_is_in_force))
+        wallet.execute_emergency(op, timeout, now, |_| accepted.call_once(say_is_in_force))
     };
 
     match recorded {
-        Err(WalletError::NotFinal { id, .. }) => Ok(report(name, client.transaction(&id)?)),
+        Err(WalletError::NotFinal { id, .. }) if accepted.is_completed() => {
+            Ok(report(name, client.transaction(&id)?))
+        }
         recorded => Ok(report(name, recorded?)),
     }
 }

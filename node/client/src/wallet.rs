@@ -2,6 +2,7 @@
 //! the testnet driver.
 
 use std::io;
+use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::accounts::AccountRow;
@@ -390,7 +391,10 @@ impl Wallet {
             };
             record(&attempt).map_err(WalletError::Unrecorded)?;
 
-            if let Err(error) = self.submit(&attempt.signed).map(&mut on_accepted) {
+            // If the node has not answered, it may have the transaction, so follow that too.
+            if let Err(error) = self.submit(&attempt.signed).map(&mut on_accepted)
+                && !matches!(error, WalletError::Unconfirmed { .. })
+            {
                 let WalletError::Client(ClientError::Refused(problem)) = &error else {
                     return Err(error);
                 };
@@ -428,8 +432,8 @@ impl Wallet {
         }
     }
 
-    /// Waits until a transaction that was sent is final. Returns `None` if it is void, so that its
-    /// operation can be signed again.
+    /// Waits until a transaction that was sent is final, also across a restart of the node. Returns
+    /// `None` if it is void, so that its operation can be signed again.
     pub(crate) fn follow(
         &self,
         mut attempt: Attempt,
@@ -439,24 +443,27 @@ impl Wallet {
         let began_ms = wall_ms();
         loop {
             match self.wait_final(id, CHECK_INTERVAL.min(timeout)) {
-                Err(WalletError::NotFinal { .. }) => {}
+                Err(WalletError::NotFinal { .. } | WalletError::Unconfirmed { .. }) => {}
                 finished => return finished.map(Some),
             }
 
-            let standing = attempt
-                .standing(&self.client)
-                .map_err(|source| WalletError::Unconfirmed { id, source })?;
+            let standing = attempt.standing(&self.client);
             let waited_ms = wall_ms().saturating_sub(began_ms);
+            let is_late = Duration::from_millis(waited_ms) >= timeout;
             match standing {
-                Standing::Void => return Ok(None),
-                Standing::Pending { status } if Duration::from_millis(waited_ms) >= timeout => {
+                Ok(Standing::Void) => return Ok(None),
+                Ok(Standing::Pending { status }) if is_late => {
                     return Err(WalletError::NotFinal {
                         id,
                         status,
                         waited_ms,
                     });
                 }
-                Standing::Pending { .. } | Standing::Final(_) => {}
+                Ok(Standing::Pending { status }) if status == "unknown" => self.resend(&attempt),
+                Ok(Standing::Pending { .. }) => {}
+                Ok(Standing::Final(_)) => return self.wait_final(id, Duration::ZERO).map(Some),
+                Err(source) if is_late => return Err(WalletError::Unconfirmed { id, source }),
+                Err(_) => thread::sleep(CHECK_INTERVAL),
             }
         }
     }

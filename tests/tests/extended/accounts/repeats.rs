@@ -91,6 +91,31 @@ fn interrupted_payment_is_repeated_only_on_request() {
     );
 }
 
+#[test]
+fn payment_outlasts_a_restart_of_its_node() {
+    let home = tempfile::tempdir().unwrap();
+    let mut mesh = TestMesh::start(2, 1, 2);
+    let shell = Shell::of(home.path(), &mesh).with("MESH30K_API", &mesh.node(2).api_url());
+    let before = balance(&shell, "bob");
+
+    // Only node 2 has the payment when it is killed.
+    mesh.kill(1);
+    let paying = shell.start(&["wallet", "send", "1", "bob", "--key", "alice"]);
+    wait_until("the node has the payment", OUTCOME_TIMEOUT, || {
+        let row = mesh.api(2).account(&mesh.account("alice")).unwrap();
+        (row.pending_nonce > row.next_nonce)
+            .then_some(())
+            .ok_or_else(|| format!("{row:?}"))
+    });
+    mesh.kill(2);
+    mesh.restart(1);
+    mesh.restart(2);
+
+    let answer = paying.ended();
+    assert_eq!(answer.code, Some(0), "{answer:?}");
+    assert_eq!(balance(&shell, "bob"), before + 1_000_000);
+}
+
 /// Repeats the payment of `number` uFTNS through random nodes until it succeeds, and kills half of
 /// the commands. Returns the transaction's id, and the number of commands.
 fn pay_until_done(shell: &Shell, apis: &[String], number: u64) -> (String, u32) {
