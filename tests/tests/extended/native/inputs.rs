@@ -273,10 +273,10 @@ fn parts_have_their_own_index_and_directory(user: &Member) {
     // Nobody writes to this stdin, and nobody closes it.
     let idle = "mkfifo idle; mesh30k run builtin:toolbox --array 1-5:2,9 -- echo {index} <>idle";
     assert_eq!(ok(user, idle), "1 3 5 9");
-    let sweep = "echo hi >greeting; mesh30k run builtin:toolbox --array 1-2";
-    let unread = format!("{sweep} -- upper <greeting");
+    let sweep = "echo hi >greeting; mesh30k run --host ben --array 1-2";
+    let unread = format!("{sweep} -- tr a-z A-Z <greeting");
     exits(user, MESH_FAILED, &unread, &["--input -"]);
-    let read = format!("{sweep} --input - -- upper <greeting");
+    let read = format!("{sweep} --input - -- tr a-z A-Z <greeting");
     assert_eq!(ok(user, &read), "HI HI");
     exits(
         user,
