@@ -64,14 +64,21 @@ pub(super) fn lend<T>(
 /// Fails if the user has sent input to this command, although `option` gives the parts none. It
 /// does not wait for input, because an inherited stdin may never end, as under ssh or a CI runner.
 pub(super) fn check_unused(option: &str) -> Result<()> {
-    let stdin = open()?;
+    let mut stdin = open()?;
     if rustix::io::ioctl_fionread(&stdin).unwrap_or(0) == 0 {
         return Ok(());
     }
 
+    // dash opens `<FILE` in the parent, so only its position tells that a loop is reading a file.
+    let own = stdin.metadata()?;
+    let may_feed_loop = if own.is_file() {
+        stdin.stream_position()? > 0
+    } else {
+        is_shared(&own).unwrap_or(true)
+    };
+
     let advice = format!("{option} does not read stdin; add `--input -` to give it to every part");
-    if is_shared(&stdin.metadata()?).unwrap_or(true) {
-        // The input may be the list of a shell loop.
+    if may_feed_loop {
         note(format_args!("hint: {advice}"));
         return Ok(());
     }
