@@ -75,7 +75,7 @@ fn standby_takes_the_seat_of_a_killed_validator_within_ten_minutes() {
     let mut mesh = TestMesh::start_with(5, 3, 8, |layout| {
         layout.emulate_launched(Links::Distant).unwrap();
         layout.genesis.parameters.set(Parameter::VotingMs, 10_000);
-        layout.write().unwrap();
+        layout.use_defaults(&[Parameter::ValidatorBond]).unwrap();
     });
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);

@@ -247,10 +247,20 @@ impl Lab {
         agent
     }
 
+    /// Returns the body of the answer, or of the refusal.
     fn post(&self, path: &str, request: &Value) -> Result<Value, String> {
-        let api = self.user.api().as_owner().unwrap();
-        api.post(&format!("/openai/{path}"), request)
-            .map_err(|error| error.to_string())
+        let shell = &self.user.shell;
+        fs::write(shell.home().join("request.json"), request.to_string()).unwrap();
+        let curl = format!(
+            "curl --silent --fail-with-body --noproxy '*' --json @request.json \
+             --oauth2-bearer \"$(mesh30k node token owner)\" {}/openai/{path}",
+            self.user.api().base()
+        );
+        let answer = shell.paste("post", &curl).ended_within(SESSION_MAX);
+        match answer.code {
+            Some(0) => Ok(serde_json::from_str(&answer.stdout).unwrap()),
+            _ => Err(answer.stdout),
+        }
     }
 
     /// Checks that each kind of token limit ends an answer, and that a prompt which exceeds the
