@@ -30,11 +30,11 @@ units() {
     [ ! -d "$1/build" ] || (cd "$1" && find build -mindepth 4 -maxdepth 4 -path '*/fingerprint/*.json' ! -path 'build/mesh30k*' | cut -d / -f 1-3 | sort -u)
 }
 
-# Lists the libraries of the units on stdin.
+# Lists the libraries of the units on stdin, without their .d files.
 libraries() {
     local unit
     while read -r unit; do
-        compgen -G "$unit/out/lib*-${unit##*/}.*" || true
+        compgen -G "$unit/out/lib*-${unit##*/}.[!d]*" || true
     done
 }
 
@@ -58,8 +58,10 @@ transfer() {
     comm -23 <(units "$from") <(units "$to") >"$staging/missing"
     (
         cd "$from"
-        libraries <"$staging/missing" | xargs -r cp -l --parents -t "$staging" 2>/dev/null || true
-        xargs -r -a "$staging/missing" cp -a --update --parents -t "$staging"
+        libraries <"$staging/missing" >"$staging/linked"
+        xargs -r -a "$staging/linked" cp -l --parents -t "$staging" 2>/dev/null || : >"$staging/linked"
+        # Cargo compares modification times, and only this format keeps their fractions.
+        tar --create --format posix --no-wildcards --exclude-from "$staging/linked" --files-from "$staging/missing" | tar --extract --directory "$staging"
     )
     while read -r unit; do
         rm -rf "${to:?}/$unit"
