@@ -54,12 +54,13 @@ async function endLogin() {
 }
 
 export class Refusal extends Error {
-  /** @param {number} status @param {Partial<Api['Problem']>} problem */
-  constructor(status, { type, detail }) {
+  /** @param {number} status @param {Partial<Api['Problem']>} problem @param {number} retryAfterS 0 if the server names no time. */
+  constructor(status, { type, detail }, retryAfterS = 0) {
     // A reverse proxy sends its own errors as HTML.
     super(detail ?? (status > 501 ? 'the node is not responding' : `the server or its proxy returned HTTP status ${status}`));
     this.status = status;
     this.type = type ?? '';
+    this.retryAfterS = retryAfterS;
   }
 }
 
@@ -82,7 +83,7 @@ export async function request(path, options = {}, bearer = token) {
   });
   if (answer.ok) return answer;
   if (answer.status === 401 && bearer === token) onRefused(path === '/v1/live');
-  throw new Refusal(answer.status, await answer.json().catch(() => ({})));
+  throw new Refusal(answer.status, await answer.json().catch(() => ({})), Number(answer.headers.get('retry-after')) || 0);
 }
 
 const json = async (path, options) => (await request(path, options)).json();

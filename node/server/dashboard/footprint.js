@@ -1,23 +1,11 @@
 // The carbon panels of the Ledger page: totals, an hourly chart, the tables by country, purpose and grid, and the sources.
 
 import { isWorkPaid } from './directory.js';
+import { emissionsChart, emitted, isUnmetered, saved, savedUg } from './explorer/carbon.js';
 import { empty, table } from './table.js';
-import { TOTAL_METHOD, amount, at, country, date, draw, element, energy, facts, mass, percent, plural, shape, tiles, tokens } from './text.js';
+import { TOTAL_METHOD, amount, at, country, draw, energy, facts, mass, percent, plural, tiles, tokens } from './text.js';
 
 const HOUR_MS = 3_600_000;
-/** The chart shows at least a day, and the node keeps the hours of a week. */
-const [HOURS_MIN, HOURS_MAX] = [25, 7 * 24 + 1];
-const CHART_HEIGHT = 60;
-
-/** @param {Api['Use']} work */
-export const isUnmetered = (work) => work.parts > 0 && work.unmetered_parts === work.parts;
-/** @param {Api['Use']} work */
-const savedUg = (work) => work.baseline_ug - work.carbon_ug;
-const shortMass = (ug) => mass(ug).join(' ').replace(' CO₂e', '');
-/** @param {Api['Use']} work */
-export const emitted = (work) => (isUnmetered(work) ? 'unknown' : shortMass(work.carbon_ug));
-/** @param {Api['Use']} work */
-const saved = (work) => (isUnmetered(work) ? 'unknown' : shortMass(savedUg(work)));
 
 /** Builds the table of one grouping. `name` returns a group's display name. */
 function groupTable(id, heading, name) {
@@ -49,7 +37,7 @@ export function showFootprint(summary) {
   tiles(at('footprint-tiles'), isWorkPaid() || total.total_uftns ? [cost, ...emissions, waived] : emissions);
   for (const part of document.querySelectorAll('#ledger-view [data-needs-work]')) part.toggleAttribute('hidden', !total.parts);
   draw(at('footprint-day'), [summary.hours, summary.since, Math.floor(summary.time / HOUR_MS), total.parts], () => {
-    if (total.parts) return summary.hours.some((hour) => hour.total.energy_mj) && chart(summary);
+    if (total.parts) return emissionsChart(summary);
     const run = isWorkPaid() ? 'mesh30k run builtin:toolbox --remote -- spin 100' : 'mesh30k run -- hostname';
     return empty(`The ledger has recorded no ${isWorkPaid() ? 'paid ' : ''}work in this period. To run a task:`, run);
   });
@@ -84,25 +72,4 @@ function showSources(total) {
     ['By hosts', `${energy(total.measured_mj)} measured, ${energy(total.reported_mj - total.measured_mj)} estimated; unverified`],
     ...(isWorkPaid() ? payments : []),
   ]);
-}
-
-/** @param {Api['CarbonSummary']} summary */
-function chart({ hours, since, time }) {
-  const now = Math.floor(time / HOUR_MS);
-  const ago = (hour) => now - hour / HOUR_MS;
-  const width = Math.min(HOURS_MAX, Math.max(HOURS_MIN, ago(since ?? hours[0].hour) + 1));
-  const most = Math.max(1, ...hours.flatMap(({ total }) => [total.carbon_ug, total.baseline_ug]));
-  function bar(back, ug, kind, thickness) {
-    const height = Math.max(1, (CHART_HEIGHT * ug) / most);
-    return shape('rect', { class: kind, x: 10 * (width - 1 - back) + (8 - thickness) / 2, y: CHART_HEIGHT - height, width: thickness, height });
-  }
-  /** @param {Api['CarbonHour']} row */
-  const column = ({ hour, total }) => shape('g', {}, bar(ago(hour), total.baseline_ug, 'baseline', 8), bar(ago(hour), total.carbon_ug, 'bar-in', 4),
-    shape('title', {}, `From ${date(hour)}: ${emitted(total)} emitted, ${saved(total)} saved`));
-  return [
-    shape('svg', { viewBox: `0 0 ${10 * width - 2} ${CHART_HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': 'Emissions and baseline by hour' },
-      ...Array.from({ length: width }, (_, back) => bar(back, 0, 'track', 8)), ...hours.filter(({ total }) => total.energy_mj).map(column)),
-    element('p', { class: 'hint axis' }, element('span', {}, date((now - width + 1) * HOUR_MS)), element('span', {}, 'now')),
-    element('p', { class: 'hint' }, 'Emissions by hour (coloured), and the baseline (grey): the same work in the requester’s country, or else at the mean of all countries.'),
-  ];
 }

@@ -2,14 +2,18 @@
 
 import { read } from './client.js';
 import { isMembershipClosed, isWorkPaid, loadMembers, nodeName, ownAccounts, state } from './directory.js';
-import { emitted, isUnmetered, showFootprint } from './footprint.js';
+import { historyTable } from './explorer/accounts.js';
+import { get } from './explorer/api.js';
+import { emissionsTile, emitted } from './explorer/carbon.js';
+import { patch, shortAccount } from './explorer/widgets.js';
+import { showFootprint } from './footprint.js';
 import { poll } from './poll.js';
 import { onRoute, route, setQuery } from './router.js';
 import { table } from './table.js';
-import { amount, at, count, country, date, emissions, exactAmount, facts, mass, plural, say, short, span, tokens } from './text.js';
+import { amount, at, count, country, date, emissions, exactAmount, facts, mass, plural, say, span, tokens } from './text.js';
 
 const PERIODS = { '24h': 'in the last 24 hours', '7d': 'in the last 7 days', all: 'since the genesis' };
-const MOVEMENTS_MAX = 50;
+const MOVEMENTS_SHOWN = 10;
 
 const period = () => Object.keys(PERIODS).find((name) => name === route.query.get('period')) ?? '24h';
 let isComplete = false;
@@ -17,28 +21,20 @@ let isComplete = false;
 let ownAccount = '';
 
 /** Returns the value and the note of a tile that shows the emissions of the last 24 hours. */
-export async function carbonTile() {
-  const { total, is_complete: isScanned, missing_blocks: missing } = await read('/v1/carbon/summary');
-  if (!isScanned) return { value: '–', note: 'still scanning blocks' };
-  if (!total.parts) return { value: '–', note: 'no work recorded' };
-  if (isUnmetered(total)) return { value: '–', note: `${plural(total.parts, 'part')}, unmetered` };
-  const bound = missing || total.unmetered_parts ? 'at least' : 'estimated';
-  return { value: emitted(total), note: `CO₂e ${bound}, from ${plural(total.parts, 'part')}` };
-}
+export const carbonTile = async () => emissionsTile(await read('/v1/carbon/summary'));
 
 /** @param {{ account: string, node?: number | null }} row */
 function accountName({ account, node }) {
   const key = ownAccounts().find((own) => own.account === account);
   if (key && !isMembershipClosed()) return key.name;
-  return node === null || node === undefined ? `${account.slice(0, 10)}…${account.slice(-5)}` : nodeName(node);
+  return node === null || node === undefined ? shortAccount(account) : nodeName(node);
 }
 
 /** @param {Api['AccountSummary']} row */
 function nameCell(row) {
   const isThisNode = row.node === state?.status.node;
   const isOwn = ownAccounts().some(({ account }) => account === row.account);
-  const href = row.node ? `#/nodes/${row.node}` : undefined;
-  return { text: accountName(row), href, tags: [isThisNode ? 'this node' : isOwn && 'your key'] };
+  return { text: accountName(row), href: `#account/${row.account}`, tags: [isThisNode ? 'this node' : isOwn && 'your key'] };
 }
 
 /** @param {Api['Use']} work */
@@ -82,33 +78,13 @@ function showOwn(row) {
   ]);
 }
 
-/** @param {Api['HistoryRow']} row */
-function movementDetails({ reason: kind, transaction }) {
-  if (!transaction) return '';
-  const { id, operation, account, to, memo, succeeded } = transaction;
-  if (!succeeded) return `${operation}, rejected; transaction ${short(id)}`;
-  const party = kind === 'received' ? `from ${accountName({ account })}` : kind === 'sent' && to ? `to ${accountName({ account: to })}` : operation;
-  return `${party}${memo && kind !== 'fee' ? `: ${memo}` : ''}; transaction ${short(id)}`;
-}
-
-const showMovements = table(at('movement-list'), {
-  label: 'Your payments and fees',
-  size: 10,
-  columns: [['Reason'], ['Amount', 'number'], ['Balance', 'number extra'], ['Block', 'number extra']],
-  key: (/** @type {Api['HistoryRow']} */ row) => JSON.stringify(row),
-  cells: (row) => [
-    { text: row.reason ?? 'no payment', note: movementDetails(row) }, `${row.amount_uftns > 0 ? '+' : ''}${exactAmount(row.amount_uftns)}`,
-    typeof row.balance_uftns === 'number' ? exactAmount(row.balance_uftns) : '–', row.height ? count(row.height) : '–',
-  ],
-});
-
 /** Loads the newest movements of the user's money. */
 async function loadMovements() {
   at('movements').hidden = !ownAccount || !isWorkPaid();
   if (at('movements').hidden) return;
-  const { rows, next } = await read('/v1/accounts/{id}/history', ownAccount, `?limit=${MOVEMENTS_MAX}`);
-  say(at('movements-sum'), `newest first, in FTNS${next ? '; “mesh30k wallet history” lists older ones' : ''}`);
-  showMovements(rows, ['No money has moved yet.'], ownAccount);
+  const { rows } = await get('/v1/accounts/{id}/history', { id: ownAccount, query: { limit: MOVEMENTS_SHOWN } });
+  at('movements-all').href = `#account/${ownAccount}`;
+  patch(at('movement-list'), [historyTable(rows)]);
 }
 
 /**
@@ -159,8 +135,8 @@ const refresh = poll(['ledger'], () => (isComplete ? 5000 : 250), async (isCurre
 /** @param {Api['LiveState']} news */
 export function show({ status, now_us: now }) {
   facts(at('block-facts'), [
-    ['Last final block', `${count(status.final_height)}, ${span(now / 1e6 - status.final_time / 1e3)} ago`],
-    ['Leader', status.leader === null ? null : nodeName(status.leader)],
+    ['Last final block', { text: `${count(status.final_height)}, ${span(now / 1e6 - status.final_time / 1e3)} ago`, href: `#block/${status.final_height}` }],
+    ['Leader', status.leader === null ? null : { text: nodeName(status.leader), href: `#validator/${status.leader}` }],
     ['Mempool', plural(status.mempool, 'transaction')],
   ]);
 }

@@ -5,6 +5,7 @@ import * as bar from './bar.js';
 import './carbon.js';
 import * as directory from './directory.js';
 import * as event from './event.js';
+import './explorer/embedded.js';
 import * as health from './health.js';
 import * as ledger from './ledger.js';
 import { follow } from './live.js';

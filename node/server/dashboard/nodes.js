@@ -12,6 +12,7 @@ const PAGE = 16;
 /** `/v1/mesh/nodes` contacts every node that it lists, so it is polled less often. */
 const intervalMs = () => (isMembershipClosed() ? 2000 : 5000);
 
+const recordLink = (node) => ['On the ledger', { text: 'profile and record', href: `#node/${node}` }];
 const reach = (row) => (row.is_reachable ? 'direct' : 'behind NAT');
 
 /** @param {Api['MemberRow']} row */
@@ -77,12 +78,12 @@ poll(['node'], intervalMs, async (isCurrent) => {
       ['Region', country(member.region)], ['Joined', date(member.joined)],
       ['Work done', plural(hosted.parts, 'part')], ['Estimated energy', energy(hosted.energy_mj)], ['Estimated carbon', emissions(hosted)],
       ['Work requested', plural(requested.parts, 'part')], ['Estimated carbon of requested work', emissions(requested)],
-      ['Estimates', hosted.energy_mj || requested.energy_mj ? TOTAL_METHOD : null], ['Account', member.account],
+      ['Estimates', hosted.energy_mj || requested.energy_mj ? TOTAL_METHOD : null], ['Account', { text: member.account, href: `#account/${member.account}` }], recordLink(member.node),
     ]);
   } else if (row) {
     showOne(`Node ${row.node}`, nodeState(row), [
       ['Role', validators.includes(row.node) ? 'validator' : 'observer'], ['Reachability', reach(row)], ['Region', country(row.region)], ['Sector', row.sector],
-      ['Version', row.version], ['Account', row.account], ['Peer ID', row.peer_id],
+      ['Version', row.version], ['Account', { text: row.account, href: `#account/${row.account}` }], ['Peer ID', row.peer_id], recordLink(row.node),
     ]);
   } else throw new Error(`there is no node ${route.id}`);
 });

@@ -3,6 +3,7 @@
 import { isLoggedIn } from './client.js';
 import { isMembershipClosed, loadMembers, members, state } from './directory.js';
 import { last } from './event.js';
+import { outcome } from './explorer/proposals.js';
 import { carbonTile } from './ledger.js';
 import { current, totals } from './mesh.js';
 import { loadModelCounts } from './models.js';
@@ -10,7 +11,7 @@ import { poll } from './poll.js';
 import { onRoute, route } from './router.js';
 import { loadRecent } from './tasks.js';
 import { at, count, percent, say, span } from './text.js';
-import { outcome, proposals } from './votes.js';
+import { proposals } from './votes.js';
 
 /** An older event says nothing about what the network is used for now. */
 const EVENT_AGE_MAX_US = 24 * 3600e6;

@@ -5,6 +5,11 @@ import { at, say } from './text.js';
 const PAGES = ['overview', 'tasks', 'models', 'plans', 'nodes', 'ledger', 'governance', 'agents', 'events', 'map'];
 /** The view that shows one item of a page. An event is shown on the Events page itself. */
 const DETAILS = { nodes: 'node', agents: 'agent', tasks: 'task', plans: 'plan', runs: 'run' };
+/** The explorer's pages, each with the page that it belongs to. They all use the view `record`. */
+const RECORDS = new Map(Object.entries({
+  account: 'ledger', transaction: 'ledger', block: 'ledger', blocks: 'ledger', node: 'nodes',
+  proposal: 'governance', proposals: 'governance', validator: 'governance', validators: 'governance',
+}));
 
 /** The current route. `view` names the visible element, which is the login form if the page requires a token. */
 export const route = { page: '', id: '', view: '', query: new URLSearchParams() };
@@ -19,9 +24,9 @@ export const onRoute = (listener) => listeners.push(listener);
 export function start(isLocked) {
   needsLogin = isLocked;
   addEventListener('hashchange', () => {
-    const before = `${route.view}/${route.id}`;
+    const before = `${route.page}/${route.view}/${route.id}`;
     navigate();
-    if (before === `${route.view}/${route.id}`) return;
+    if (before === `${route.page}/${route.view}/${route.id}`) return;
     scrollTo(0, 0);
     heading().focus({ preventScroll: true });
   });
@@ -34,9 +39,9 @@ export function navigate() {
   const [path, query] = location.hash.replace(/^#\/?/, '').split('?');
   const [name, id = ''] = path.split('/');
   // Runs belong to the Plans page.
-  const page = name === 'runs' ? 'plans' : name || 'overview';
+  const page = name === 'runs' ? 'plans' : RECORDS.get(name) ?? (name || 'overview');
   const isKnown = PAGES.includes(page) && /^[\w-]*$/.test(id);
-  const view = page === 'login' || needsLogin(page) ? 'login' : !isKnown ? 'missing' : (id && DETAILS[name]) || page;
+  const view = page === 'login' || needsLogin(page) ? 'login' : !isKnown ? 'missing' : RECORDS.has(name) ? 'record' : (id && DETAILS[name]) || page;
   Object.assign(route, { page, id, view, query: new URLSearchParams(query) });
   for (const element of at('main').children) element.hidden = element.id !== `${view}-view`;
   for (const link of at('pages').querySelectorAll('a')) link.ariaCurrent = link.dataset.page === page ? 'page' : null;

@@ -138,8 +138,16 @@ export const minute = (ms) => TIME.format(ms).slice(0, 5);
 
 /** Formats uFTNS as FTNS. Small amounts are never rounded to zero. */
 export const amount = (uftns) => (uftns < 1e6 ? rough : cents)(uftns / 1e6);
-/** Formats uFTNS as FTNS without rounding or separators, so that a command accepts the text. */
-export const exactAmount = (/** @type {number} */ uftns) => (uftns / 1e6).toFixed(6).replace(/0{1,4}$/, '');
+/**
+ * Formats uFTNS as FTNS without rounding or separators, so that a command accepts the text. A number beyond 2^53 was rounded
+ * when it was parsed, and is marked.
+ * @param {number | bigint} uftns
+ */
+export function exactAmount(uftns) {
+  const digits = String(BigInt(uftns < 0 ? -uftns : uftns)).padStart(7, '0');
+  const mark = typeof uftns === 'number' && !Number.isSafeInteger(uftns) ? '≈' : '';
+  return `${mark}${uftns < 0 ? '-' : ''}${digits.slice(0, -6)}.${digits.slice(-6).replace(/0{1,4}$/, '')}`;
+}
 export const tokens = (uftns) => `${amount(uftns)} FTNS`;
 export const price = (uftns) => (uftns ? tokens(uftns) : 'free');
 

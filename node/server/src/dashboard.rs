@@ -1,4 +1,5 @@
-//! Serves the dashboard: the static files in `node/server/dashboard`, embedded in the binary.
+//! Serves the dashboard and the explorer: the static files in `node/server/dashboard`, embedded in
+//! the binary.
 
 use axum::Router;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -28,9 +29,15 @@ macro_rules! embed {
     };
 }
 
-const FILES: [File; 51] = [
+const FILES: [File; 64] = [
     ("/", HTML, include_bytes!("../dashboard/index.html")),
+    (
+        "/explorer",
+        HTML,
+        include_bytes!("../dashboard/explorer/index.html"),
+    ),
     embed!(STYLE, "style.css"),
+    embed!(STYLE, "explorer/style.css"),
     embed!(STYLE, "plans.css"),
     embed!("image/svg+xml", "icon.svg"),
     embed!("application/json", "data/world.json"),
@@ -43,6 +50,17 @@ const FILES: [File; 51] = [
     embed!(SCRIPT, "client.js"),
     embed!(SCRIPT, "directory.js"),
     embed!(SCRIPT, "event.js"),
+    embed!(SCRIPT, "explorer/accounts.js"),
+    embed!(SCRIPT, "explorer/api.js"),
+    embed!(SCRIPT, "explorer/blocks.js"),
+    embed!(SCRIPT, "explorer/carbon.js"),
+    embed!(SCRIPT, "explorer/embedded.js"),
+    embed!(SCRIPT, "explorer/home.js"),
+    embed!(SCRIPT, "explorer/main.js"),
+    embed!(SCRIPT, "explorer/nodes.js"),
+    embed!(SCRIPT, "explorer/pages.js"),
+    embed!(SCRIPT, "explorer/proposals.js"),
+    embed!(SCRIPT, "explorer/widgets.js"),
     embed!(SCRIPT, "footprint.js"),
     embed!(SCRIPT, "graph.js"),
     embed!(SCRIPT, "health.js"),
@@ -152,17 +170,18 @@ mod tests {
 
     #[test]
     fn referenced_files_match_served_files() {
-        let mut named = BTreeSet::from(["/".to_owned()]);
+        let mut named = BTreeSet::from(["/".to_owned(), "/explorer".to_owned()]);
         for (path, _, content) in FILES {
             let text = std::str::from_utf8(content).unwrap();
             let quoted = text
                 .split(['"', '\''])
                 .filter(|word| word.contains('.') && !word.contains(' '));
-            let relative = quoted.filter_map(|word| {
-                word.strip_prefix("./")
-                    .or_else(|| word.strip_prefix("page/"))
-            });
-            named.extend(relative.map(|word| format!("/page/{word}")));
+            let folder = path.rsplit_once('/').unwrap().0;
+            named.extend(quoted.filter_map(|word| match word.split_once('/')? {
+                (".", name) => Some(format!("{folder}/{name}")),
+                (".." | "page", name) => Some(format!("/page/{name}")),
+                _ => None,
+            }));
             // An absolute path would break the dashboard behind a reverse proxy.
             for banned in [
                 "https://",

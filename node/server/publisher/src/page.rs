@@ -1,13 +1,16 @@
-//! Generates the public status page from one node's view of the network.
+//! Generates the front page of a public network from one node's view of it.
+//!
+//! The page welcomes a stranger and shows the network's health. Accounts, proposals and single
+//! nodes are in the explorer, which it links to.
 
 mod histogram;
 mod html;
 pub(crate) mod live;
 mod offers;
 mod snapshot;
+mod welcome;
 
 use anyhow::Result;
-use mesh30k_api::proposals::{ProposalPage, ProposalsQuery};
 use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_api::verdict::Verdict;
@@ -21,7 +24,6 @@ use super::mirrors::Mirror;
 const NODE_STYLE: &str = include_str!("../../dashboard/style.css");
 const ICON: &str = include_str!("../../dashboard/icon.svg");
 const INDEX: &str = "index.html";
-const PROPOSALS_SHOWN: usize = 5;
 /// Marker that identifies a generated page. An `index.html` without it is never overwritten.
 pub const MARK: &str = "content=\"mesh30k network page\"";
 
@@ -61,14 +63,7 @@ fn gather(
         status,
         offers: offers::render(client),
         nodes: client.nodes()?,
-        validators: client
-            .validators()?
-            .validators
-            .iter()
-            .map(|seat| seat.node)
-            .collect(),
         report: client.call(routes::REPORT)?,
-        proposals: proposals(client)?,
     })
 }
 
@@ -83,19 +78,4 @@ fn assets() -> [(&'static str, String); 3] {
         ("network.js", include_str!("page/network.js").to_owned()),
         ("network.svg", ICON.to_owned()),
     ]
-}
-
-/// Fetches the best supported unsettled proposals, or the newest ones if all are settled.
-fn proposals(client: &ApiClient) -> Result<ProposalPage> {
-    let query = |unsettled| ProposalsQuery {
-        unsettled,
-        limit: Some(PROPOSALS_SHOWN),
-        ..ProposalsQuery::default()
-    };
-    let unsettled = client.call(routes::PROPOSALS.query(&query(true)))?;
-    Ok(if unsettled.proposals.is_empty() {
-        client.call(routes::PROPOSALS.query(&query(false)))?
-    } else {
-        unsettled
-    })
 }

@@ -30,6 +30,12 @@ impl<T: Display> Content for T {
     }
 }
 
+impl From<Option<Self>> for Html {
+    fn from(part: Option<Self>) -> Self {
+        part.unwrap_or_default()
+    }
+}
+
 impl FromIterator<Self> for Html {
     fn from_iter<I: IntoIterator<Item = Self>>(parts: I) -> Self {
         Self(parts.into_iter().map(|part| part.0).collect())
@@ -51,6 +57,11 @@ pub(super) fn panel(title: &str, body: &Html) -> Html {
 
 pub(super) fn hint(text: &str) -> Html {
     html!(r#"<p class="hint">{}</p>"#, text)
+}
+
+/// Renders a command that one click selects.
+pub(super) fn command(line: &str) -> Html {
+    html!(r#"<pre class="command">{}</pre>"#, line)
 }
 
 #[cfg(test)]

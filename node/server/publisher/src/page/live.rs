@@ -1,4 +1,4 @@
-//! Keeps the served status page current.
+//! Keeps the served front page current.
 //!
 //! Gathering a whole page is slow, most of all during an outage. So a thread of its own follows the
 //! node's verdict. It also writes a heartbeat, which an open browser tab polls.
@@ -33,7 +33,7 @@ const PING_INTERVAL_MIN_MS: u64 = 5_000;
 /// That interval grows by this much for each node.
 const PING_INTERVAL_PER_NODE_MS: u64 = 200;
 
-/// The status page on the public port. Clones share it.
+/// The front page on the public port. Clones share it.
 #[derive(Clone)]
 pub(crate) struct LivePage {
     client: ApiClient,

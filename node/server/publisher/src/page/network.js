@@ -1,4 +1,4 @@
-// Progressive enhancement: adds the page's age, live updates and the node search. The page works without this script.
+// Progressive enhancement: adds the page's age, live updates and the search. The page works without this script.
 'use strict';
 
 /** The age at which a generated file stops showing its verdict as current. */
@@ -8,10 +8,8 @@ const POLL_MS = 5000;
 /** A served page is stale after this long without a new heartbeat. */
 const SILENCE_MS = 12000;
 /** The parts that an update replaces. The search field stays. */
-const PARTS = ['.lead', '.tiles', '[aria-label="All nodes"] tbody', 'main > :last-child', 'footer'];
-/** Minimum length of a partial peer ID or account. Shorter strings would match every node. */
-const PART_MIN = 5;
-const [made, verdict, search, found] = ['made', 'verdict', 'find', 'found'].map((id) => document.getElementById(id));
+const PARTS = ['#caution', '#welcome', '.tiles', '#panels', 'footer'];
+const [made, verdict, search] = ['made', 'verdict', 'search'].map((id) => document.getElementById(id));
 const isLive = made.dataset.live === 'true';
 
 const verdictOf = ({ className, textContent }) => ({ className, textContent });
@@ -43,15 +41,19 @@ async function download(name) {
   return answer.text();
 }
 
+/** Leaves an unchanged part alone, because the reader may have selected a command in it. */
+function replace(old, part) {
+  if (old.textContent !== part.textContent) old.replaceWith(part);
+}
+
 /** Fetches the heartbeat, and the page if it has changed. */
 async function update() {
   const beat = await download('heartbeat.txt');
   if (beat.split(' ')[1] !== made.dataset.ms) {
     const page = new DOMParser().parseFromString(await download('index.html'), 'text/html');
-    for (const part of PARTS) document.querySelector(part).replaceChildren(...page.querySelector(part).childNodes);
+    for (const part of PARTS) replace(document.querySelector(part), page.querySelector(part));
     given = verdictOf(page.getElementById('verdict'));
     made.dataset.ms = page.getElementById('made').dataset.ms;
-    filter();
     age();
   }
   if (beat !== heartbeat) [heartbeat, heard] = [beat, performance.now()];
@@ -64,23 +66,14 @@ async function poll() {
   show(performance.now() - heard > SILENCE_MS ? { className: 'bad', textContent: 'No response from this node: the page is out of date' } : given);
 }
 
-function filter() {
-  const wanted = search.value.trim().replace(/^node\s*/i, '');
-  const rows = [...document.querySelectorAll('[data-node]')];
-  for (const row of rows) {
-    row.hidden = !(wanted === '' || wanted === row.dataset.node || (wanted.length >= PART_MIN && row.dataset.names.includes(wanted)));
-  }
-  const shown = rows.filter((row) => !row.hidden).length;
-  found.textContent = shown ? `${shown} of ${rows.length} nodes` : 'No matching node is registered. Run "mesh30k doctor" on its machine to find out why.';
-}
-
 age();
 setInterval(age, POLL_MS);
 if (isLive) {
   setInterval(poll, POLL_MS);
   document.addEventListener('visibilitychange', poll);
 }
-search.hidden = false;
-search.value = location.hash.slice(1);
-search.addEventListener('input', filter);
-filter();
+// An exported page has no search unless it knows an explorer.
+search?.addEventListener('submit', (event) => {
+  event.preventDefault();
+  location.href = `${search.getAttribute('action')}#search?${new URLSearchParams({ text: search.elements.text.value.trim() })}`;
+});

@@ -1,21 +1,19 @@
-//! Renders a snapshot of a node's view of the network as the public status page.
+//! Renders a snapshot of a node's view of the network as the front page.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mesh30k_api::diagnosis::Severity;
 use mesh30k_api::nodes::NodeRow;
-use mesh30k_api::proposals::{ProposalPage, ProposalRow, status_word};
 use mesh30k_api::report::SliReport;
 use mesh30k_api::status::Status;
 use mesh30k_api::verdict::Verdict;
 use mesh30k_home::config::NetworkFile;
-use mesh30k_ledger::types::{NodeId, TimeMs};
-use mesh30k_terminal::{from_now, grouped, or_dash, percent, utc};
-use mesh30k_text::CommandLine;
+use mesh30k_terminal::{from_now, grouped, or_dash, utc};
 
 use super::histogram;
 use super::html::{Html, hint, html, panel};
+use super::welcome::Welcome;
 
 /// Maximum number of node groups in a chart. Version strings are self-reported, so there could be
 /// any number of groups.
@@ -28,36 +26,33 @@ pub(super) struct Snapshot {
     pub(super) is_live: bool,
     pub(super) network: Option<NetworkFile>,
     pub(super) join_urls: Vec<String>,
-    /// The panels of the models, the programs and the work.
+    /// The panels of the models and the programs.
     pub(super) offers: Html,
     pub(super) nodes: Vec<NodeRow>,
-    pub(super) validators: BTreeSet<NodeId>,
     pub(super) report: SliReport,
-    pub(super) proposals: ProposalPage,
 }
 
 impl Snapshot {
     pub(super) fn render(&self) -> String {
         let status = &self.status;
-        let event = match &self.report.last_event {
-            Some(event) => histogram::render(event),
-            None => hint("No responding node has a record of a synchronised event."),
+        let welcome = Welcome {
+            chain: &status.chain,
+            network: self.network.as_ref(),
+            join_urls: &self.join_urls,
+            is_live: self.is_live,
         };
+
         let versions = self.nodes_by(|node| node.version.as_deref().unwrap_or("unknown"));
         let nodes = html!(
             "<h3>By reachability</h3>{}<h3>By version</h3>{}",
             self.nodes_by(reach),
             versions
         );
-
-        let wide = [
-            panel("Timing of the last event", &event),
-            panel("Find my node", &self.directory()),
-        ];
-        let narrow = [
-            panel("Nodes", &nodes),
-            panel("The last 24 hours", &self.figures()),
-            panel("Votes", &self.votes()),
+        let event = self.report.last_event.as_ref().map(histogram::render);
+        let panels = [
+            Some(panel("Nodes", &nodes)),
+            self.figures().map(|body| panel("The last 24 hours", &body)),
+            event.map(|body| panel("Timing of the last event", &body)),
         ];
 
         let page = html!(
@@ -67,44 +62,33 @@ impl Snapshot {
             self.verdict(),
             status.clock.0,
             utc(status.clock),
+            self.is_live,
+            self.caution(welcome.is_test_network()),
+            welcome.panels(),
+            welcome.search(),
             self.tiles(),
-            Html::from_iter(wide),
-            Html::from_iter(narrow),
+            self.offers,
+            panels.into_iter().flatten().collect::<Html>(),
             status.genesis,
             status.replay,
-            self.offers,
-            self.introduction().unwrap_or_default(),
-            self.is_live,
         );
         page.0
     }
 
-    /// Says who runs the network and how to join it. Returns `None` if there is nothing to say.
-    fn introduction(&self) -> Option<Html> {
-        let label = self.status.one_party_label().map(|label| {
-            html!(r#"<p class="warn">This test network is {}. It may be reset, and its FTNS has no value.</p>"#, label)
-        });
-
-        let joining = self
-            .network
-            .as_ref()
-            .filter(|_| !self.join_urls.is_empty())
-            .map(|file| {
-                let commands = self.join_urls.iter().map(|url| {
-                    html!(
-                        "<p><code>{}</code></p>",
-                        CommandLine::new("mesh30k join").url(url).to_string()
-                    )
-                });
-                html!(
-                    r#"{}<p class="hint">The network file is valid until {}.</p>"#,
-                    commands.collect::<Html>(),
-                    or_dash(file.description().expiry().map(utc)),
-                )
-            });
-
-        let body: Html = label.into_iter().chain(joining).collect();
-        (!body.0.is_empty()).then(|| panel("Join", &body))
+    /// Says that this is a test network, and whether one party runs it.
+    fn caution(&self, is_test_network: bool) -> Html {
+        const WORTHLESS: &str = "It may be reset, and its FTNS has no value.";
+        match self.status.one_party_label() {
+            Some(label) => html!(
+                r#"<p class="warn">This test network is {}. {}</p>"#,
+                label,
+                WORTHLESS
+            ),
+            None if is_test_network => {
+                html!("<p>This is a test network. {}</p>", WORTHLESS)
+            }
+            None => Html::default(),
+        }
     }
 
     fn verdict(&self) -> Html {
@@ -209,101 +193,40 @@ impl Snapshot {
             .collect()
     }
 
-    fn directory(&self) -> Html {
-        let rows = self.nodes.iter().map(|node| {
-            let is_validator = self.validators.contains(&node.node);
-            let is_fault = is_validator && node.version.is_none();
-            html!(
-                r#"<tr data-node="{0}" data-names="{1} {2}"><th scope="row">{0} <small>{3}</small><td class="{4}">{5}<td>{6}<td>{7}<td>{8}<td>{9}"#,
-                node.node, node.peer_id, node.account, if is_validator { "validator" } else { "" },
-                if is_fault { "bad" } else { presence(node) }, reach(node), or_dash(node.version.as_ref()), node.region, or_dash(node.sector), node.agents,
-            )
-        });
-
-        html!(
-            r#"<input id="find" type="search" aria-label="Number, peer id or account" placeholder="Number, peer id or account" hidden>
-<p id="found" class="hint" role="status"></p><div class="rows" tabindex="0" role="group" aria-label="All nodes"><table>
-<thead><tr><th>node<th>reached<th>version<th>region<th>sector<th>agents<tbody>{}</table></div>"#,
-            rows.collect::<Html>()
-        )
-    }
-
-    fn figures(&self) -> Html {
+    /// Renders the SLIs that have data. Returns `None` if none has.
+    fn figures(&self) -> Option<Html> {
         let total = &self.report.total;
-        let rows = total.rows.iter().map(|row| {
-            let (kind, value) = match row.met {
-                Some(true) => ("good", row.value_text()),
-                Some(false) => ("warn", format!("missed: {}", row.value_text())),
-                None => ("quiet", "no data".to_owned()),
+        let rows = total.rows.iter().filter_map(|row| {
+            let (kind, value) = if row.met? {
+                ("good", row.value_text())
+            } else {
+                ("warn", format!("missed: {}", row.value_text()))
             };
-            html!(
+            Some(html!(
                 r#"<dt>{} <small>{}</small><dd class="{}">{}"#,
                 row.label,
                 row.target_text(),
                 kind,
                 value
-            )
+            ))
         });
+        let rows: Html = rows.collect();
+        if rows.0.is_empty() {
+            return None;
+        }
 
         let gap = if total.unresponsive.is_empty() {
             Html::default()
         } else {
             hint("Excludes data from nodes that did not respond.")
         };
-        html!(
+        Some(html!(
             r#"<dl class="facts">{}</dl>{}{}"#,
-            rows.collect::<Html>(),
+            rows,
             hint("Availability excludes volunteers while they are offline."),
             gap
-        )
+        ))
     }
-
-    fn votes(&self) -> Html {
-        let ProposalPage { proposals, more } = &self.proposals;
-        if proposals.is_empty() {
-            return hint("No proposals yet.");
-        }
-        let more =
-            (*more > 0).then(|| hint(&format!("And {} more: mesh30k gov list", grouped(*more))));
-        proposals
-            .iter()
-            .map(|row| vote(row, self.status.clock))
-            .chain(more)
-            .collect()
-    }
-}
-
-fn vote(row: &ProposalRow, now: TimeMs) -> Html {
-    let votes = &row.tally;
-    let total = row.total_power;
-    let tally = [
-        ("yes", "good", votes.yes),
-        ("no", "warn", votes.no),
-        ("abstain", "quiet", votes.abstain),
-    ];
-    let tally =
-        tally.map(|(name, kind, power)| share(name, kind, (power, total), &percent(power, total)));
-
-    let ends = if row.voting_ends > now {
-        "ends"
-    } else {
-        "ended"
-    };
-    let state = hint(&format!(
-        "{}; voting {ends} {}. Share of total voting power:",
-        status_word(row.status),
-        utc(row.voting_ends)
-    ));
-
-    let changes: Html = row.changes.iter().map(|change| hint(change)).collect();
-    html!(
-        "<article><h3>{}. {}</h3>{}{}{}</article>",
-        row.proposal,
-        row.title,
-        changes,
-        state,
-        Html::from_iter(tally)
-    )
 }
 
 /// It is normal for a volunteer to be offline.
