@@ -147,6 +147,7 @@ pub struct Node {
     groups: GroupSet<RaftRuntime>,
     mesh: Arc<OnceLock<MeshService>>,
     member: Member,
+    api: ApiState,
     stop: CancellationToken,
     removed: CancellationToken,
     store: Store,
@@ -305,6 +306,7 @@ impl Node {
             groups,
             mesh,
             member: started,
+            api: state,
             stop,
             removed,
             store,
@@ -314,6 +316,11 @@ impl Node {
 
     pub const fn ledger(&self) -> &LedgerHandle {
         &self.base.ledger
+    }
+
+    /// Returns the state of the API's handlers, from which a gateway answers too.
+    pub const fn api(&self) -> &ApiState {
+        &self.api
     }
 
     /// Returns the handle to the jobs on this machine.

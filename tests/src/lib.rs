@@ -39,6 +39,8 @@ pub mod member;
 pub mod mesh;
 pub mod native;
 pub mod program;
+pub mod proxy;
+pub mod public_port;
 pub mod readme;
 pub mod requester;
 pub mod speed;

@@ -14,6 +14,7 @@ use mesh30k_api::routes;
 use mesh30k_api::status::Status;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_home::config::datadir::NETWORK_FILE;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::parameters::Parameter;
@@ -23,6 +24,7 @@ use mesh30k_terminal::Console;
 use mesh30k_testnet::launcher::Fleet;
 use mesh30k_testnet::layout::{Layout, NodeLayout};
 use mesh30k_testnet::links::Links;
+use mesh30k_testnet::ports::Ports;
 use mesh30k_testnet::process::{NodeProcess, ResourceProfile};
 use mesh30k_testnet::ready;
 use mesh30k_testnet::size::Size;
@@ -49,6 +51,8 @@ pub struct TestMesh {
     /// Alice's next nonce after the last [payment](Self::pay).
     paid_nonce: AtomicU64,
     fleet: Fleet,
+    /// The URLs of the public ports, by node number.
+    gateways: BTreeMap<u32, String>,
     layout: Layout,
     program: PathBuf,
     home: Option<TempDir>,
@@ -97,6 +101,7 @@ impl TestMesh {
         let fleet = Fleet::start(&layout, &program).expect("started nodes");
         let mut mesh = Self {
             fleet,
+            gateways: BTreeMap::new(),
             layout,
             program,
             home: Some(home),
@@ -107,6 +112,40 @@ impl TestMesh {
         if let Err(error) = ready::wait(&mut mesh.fleet, &mesh.layout, &console, &stop, started_us)
         {
             panic!("the mesh did not form: {error:#}");
+        }
+        mesh
+    }
+
+    /// Like [`Self::start_with`], but every node has a public port with the network file and a
+    /// gateway; see [`Self::gateway_url`].
+    ///
+    /// # Panics
+    /// Panics if the mesh does not form, or a gateway does not answer.
+    pub fn start_with_gateways(
+        nodes: usize,
+        validators: usize,
+        agents: u32,
+        prepare: impl FnOnce(&mut Layout),
+    ) -> Self {
+        let mut gateways = BTreeMap::new();
+        let mut mesh = Self::start_with(nodes, validators, agents, |layout| {
+            prepare(layout);
+            let mut ports = Ports::default();
+            for node in &layout.nodes {
+                let address = format!("127.0.0.1:{}", ports.free().expect("a free port"));
+                publish(layout, node, &address);
+                gateways.insert(node.number, format!("http://{address}"));
+            }
+        });
+        mesh.gateways = gateways;
+
+        for url in mesh.gateways.values() {
+            let gateway = ApiClient::with_timeout(url, ANSWER_MAX).without_token();
+            wait_until("the gateway is open", OUTCOME_TIMEOUT, || {
+                gateway
+                    .call(routes::OPERATORS)
+                    .map_err(|error| error.to_string())
+            });
         }
         mesh
     }
@@ -182,6 +221,17 @@ impl TestMesh {
     /// Returns an API client for a node.
     pub fn api(&self, number: u32) -> ApiClient {
         ApiClient::with_timeout(&self.node(number).api_url(), ANSWER_MAX)
+    }
+
+    /// Returns the URL of a node's public port, without a trailing slash.
+    ///
+    /// # Panics
+    /// Panics unless the mesh comes from [`Self::start_with_gateways`].
+    pub fn gateway_url(&self, number: u32) -> String {
+        self.gateways
+            .get(&number)
+            .expect("a node with a gateway")
+            .clone()
     }
 
     /// Fetches a node's status.
@@ -479,6 +529,14 @@ impl TestMesh {
     fn process(&mut self, number: u32) -> &mut NodeProcess {
         self.fleet.process_mut(number).expect("a node of the mesh")
     }
+}
+
+/// Gives a node that has not started the network file, and sets its `network.publish`.
+fn publish(layout: &Layout, node: &NodeLayout, address: &str) {
+    fs::copy(layout.network_file(), node.data_dir.join(NETWORK_FILE)).expect("a network file");
+    let config = fs::read_to_string(&node.config).expect("a configuration");
+    let section = format!("[network]\npublish = \"{address}\"\n");
+    fs::write(&node.config, config.replacen("[network]\n", &section, 1)).expect("a configuration");
 }
 
 impl Drop for TestMesh {

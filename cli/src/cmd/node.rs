@@ -11,6 +11,7 @@ mod jobs;
 mod leave;
 mod logs;
 pub(crate) mod mcp;
+mod profile;
 mod recover;
 mod resources;
 mod rotate;
@@ -91,6 +92,9 @@ pub(crate) enum Node {
     /// Leave the validator set of a public network, and wait until it is safe to stop the node.
     #[command(after_help = leave::HELP)]
     Leave(leave::Leave),
+    /// Publish or show this node's name and contact.
+    #[command(after_help = profile::HELP)]
+    Profile(profile::Profile),
     /// Update this program to the latest signed release.
     Update(update::Update),
     /// Offer directories of this machine to native jobs as data sets.
@@ -249,6 +253,7 @@ impl Node {
             Self::Drain(command) => command.run(session),
             Self::Resume => jobs::resume(session),
             Self::Leave(command) => command.run(session),
+            Self::Profile(command) => command.run(session),
             Self::Update(command) => command.run(),
             Self::Data(command) => command.run(session),
             Self::Blob(command) => command.run(session),
@@ -478,7 +483,8 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     damage::repair(&NodeDir::at(&config.node.data_dir)?)?;
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
     timekeeping::start()?;
-    mesh30k_publisher::service::start(config)?;
+    let gateway = mesh30k_publisher::Gateway::default();
+    mesh30k_publisher::service::start(config, gateway.clone())?;
 
     let emulation = emulation(&config.agents)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -497,6 +503,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
             () = signals.next() => None,
         };
         let Some(node) = started else { return Ok(()) };
+        gateway.open(node.api()).await;
 
         // This future may hold the data directory's lock, so it must outlive the shutdown.
         let mut locked = std::pin::pin!(damage::keep_locked(&config.node.data_dir));
@@ -527,6 +534,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         ended
     });
 
+    runtime.block_on(gateway.close());
     flush_log();
     ended
 }

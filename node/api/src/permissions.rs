@@ -11,7 +11,7 @@ use crate::routes::Route;
 /// relay sends it.
 pub const AS_LOGIN_HEADER: &str = "mesh30k-as-login";
 
-/// The kind of a token, which decides its permissions.
+/// The kind of a caller, which decides its permissions. All but one are kinds of token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     Owner,
@@ -23,6 +23,8 @@ pub enum Scope {
     Jobs,
     /// The token of an attached agent.
     Agent,
+    /// Anyone on the public port of a public network. It has no token.
+    Gateway,
 }
 
 /// What a route lets its caller do.
@@ -38,6 +40,10 @@ pub enum Permission {
     /// Read what every member knows. It needs a token, except for a local program on a node of a
     /// public network that has no proxy.
     ReadMesh,
+    /// Read the ledger and its proofs. Like [`Self::ReadMesh`], but also through a gateway.
+    ReadLedger,
+    /// Simulate and send what is signed. The signatures are its authority, so a gateway takes it too.
+    Transact,
     /// Read and cancel tasks. A spending token sees only its own tasks.
     FollowWork,
     /// Use models, conversations and MCP.
@@ -69,10 +75,12 @@ impl Permission {
 
     /// Returns the scopes that have this permission. The list is empty if tokens do not matter.
     pub const fn scopes(self) -> &'static [Scope] {
-        use Scope::{Agent, Calls, Jobs, Login, Owner};
+        use Scope::{Agent, Calls, Gateway, Jobs, Login, Owner};
         match self {
             Self::Public | Self::FindOwner => &[],
             Self::ReadMetrics | Self::ReadMesh => &[Owner, Login, Calls, Jobs, Agent],
+            Self::ReadLedger => &[Owner, Login, Calls, Jobs, Agent, Gateway],
+            Self::Transact => &[Owner, Login, Gateway],
             Self::FollowWork => &[Owner, Login, Calls, Jobs],
             // A login approves plans. If it could also write them, it could use all of the owner's
             // files and tools.
@@ -85,6 +93,11 @@ impl Permission {
             Self::Administer => &[Owner],
             Self::Work => &[Agent],
         }
+    }
+
+    /// Returns whether this permission reads what every member knows: the mesh or the ledger.
+    pub const fn is_read(self) -> bool {
+        matches!(self, Self::ReadMesh | Self::ReadLedger)
     }
 
     /// Returns whether a token with `scope` has this permission.

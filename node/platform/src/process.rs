@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use procfs_core::process::{Schedstat, Stat as ProcStat};
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::IS_LINUX;
 use crate::procfs::{self, TICK_MS, number};
@@ -128,11 +129,8 @@ pub fn cpu_time_of_threads(pid: u32) -> io::Result<Duration> {
 }
 
 /// Returns the CPU time of the calling thread.
-///
-/// # Errors
-/// The system is unsupported.
-pub fn cpu_time_of_this_thread() -> io::Result<Duration> {
-    cpu_time_in("thread-self")
+pub fn cpu_time_of_this_thread() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 fn cpu_time_in(thread: &str) -> io::Result<Duration> {

@@ -6,6 +6,7 @@
 
 use std::fmt::Write as _;
 
+use mesh30k_ledger::transaction::MAX_TRANSACTION_BYTES;
 use mesh30k_p2p::{Lane, MAX_RECEIVED_GOSSIP_BYTES, PeerClass, RateLimit};
 
 use crate::lanes;
@@ -224,6 +225,101 @@ impl RouteClass {
         self.prefixes.iter().any(|prefix| path.starts_with(prefix))
     }
 }
+
+/// Maximum size of a request body on the public port. It fits the largest transaction in
+/// hexadecimal.
+pub const PUBLIC_BODY_BYTES_MAX: usize = 2 * MAX_TRANSACTION_BYTES + (16 << 10);
+/// On the public port, a response counts as one more request for each of this many bytes.
+pub const PUBLIC_BYTES_PER_REQUEST: u64 = 64 << 10;
+/// Maximum size of the large responses that one address prefix has not read yet.
+pub const PUBLIC_UNSENT_BYTES_PER_PREFIX: usize = 16 << 20;
+/// The same for all addresses together.
+pub const PUBLIC_UNSENT_BYTES_MAX: usize = 128 << 20;
+/// Maximum number of connections from one address prefix to the public port.
+pub const PUBLIC_CONNECTIONS_PER_PREFIX: usize = 96;
+
+/// The limits of one kind of request on the public port. The rates are those of token buckets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Quota {
+    pub requests_per_s: u64,
+    /// Number of requests that the full bucket holds.
+    pub requests_burst: u64,
+    /// CPU time that the requests may take in each second.
+    pub cpu_ms_per_s: u64,
+    /// CPU time that the full bucket holds.
+    pub cpu_burst_ms: u64,
+    /// Maximum number of concurrent requests, including long polls.
+    pub at_once: usize,
+}
+
+/// A kind of request on the public port. Each has its own limits, so that a flood of one kind does
+/// not lock out the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PublicClass {
+    /// A plural noun. It is also the label of the class in metrics.
+    pub name: &'static str,
+    /// The limits of each address prefix.
+    pub of_prefix: Quota,
+    /// The limits of all addresses together.
+    pub of_all: Quota,
+}
+
+/// The network file, the pages, and requests that match no route.
+pub const PUBLIC_FILES: PublicClass = PublicClass {
+    name: "files",
+    of_prefix: Quota {
+        requests_per_s: 50,
+        requests_burst: 400,
+        cpu_ms_per_s: 50,
+        cpu_burst_ms: 2_000,
+        at_once: 48,
+    },
+    of_all: Quota {
+        requests_per_s: 1_000,
+        requests_burst: 4_000,
+        cpu_ms_per_s: 200,
+        cpu_burst_ms: 8_000,
+        at_once: 192,
+    },
+};
+
+/// Reads of the ledger through a gateway.
+pub const PUBLIC_READS: PublicClass = PublicClass {
+    name: "reads",
+    of_prefix: Quota {
+        requests_per_s: 50,
+        requests_burst: 200,
+        cpu_ms_per_s: 150,
+        cpu_burst_ms: 3_000,
+        at_once: 32,
+    },
+    of_all: Quota {
+        requests_per_s: 1_000,
+        requests_burst: 2_000,
+        cpu_ms_per_s: 400,
+        cpu_burst_ms: 9_000,
+        at_once: 512,
+    },
+};
+
+/// Transactions, freezes and dry runs through a gateway.
+pub const PUBLIC_TRANSACTIONS: PublicClass = PublicClass {
+    name: "transactions",
+    of_prefix: Quota {
+        requests_per_s: 5,
+        requests_burst: 20,
+        cpu_ms_per_s: 50,
+        cpu_burst_ms: 1_000,
+        at_once: 16,
+    },
+    of_all: Quota {
+        requests_per_s: 100,
+        requests_burst: 400,
+        cpu_ms_per_s: 200,
+        cpu_burst_ms: 4_000,
+        at_once: 192,
+    },
+};
 
 /// Returns the rule for a gossip topic.
 pub fn of_topic(topic: &str) -> &'static Rule {

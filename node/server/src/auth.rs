@@ -100,10 +100,9 @@ impl Auth {
             // configured. Its handler checks the client's user.
             Permission::FindOwner => !is_remote(request),
             Permission::ReadMetrics => !self.hosts.has_proxy(),
-            Permission::ReadMesh if self.network.is_membership_closed() => false,
+            _ if self.network.is_membership_closed() => false,
             // A public ledger is no secret, but the node's status and diagnoses describe its machine.
-            Permission::ReadMesh => !self.hosts.has_proxy() && !is_remote(request),
-            _ => false,
+            _ => permission.is_read() && !self.hosts.has_proxy() && !is_remote(request),
         }
     }
 
@@ -233,7 +232,7 @@ fn refusal(permission: Permission, problem: &str) -> ApiError {
         .collect();
     ApiError::unauthorized(match permission {
         Permission::FindOwner => return not_the_owner(),
-        Permission::ReadMetrics | Permission::ReadMesh => format!(
+        Permission::ReadMetrics | Permission::ReadMesh | Permission::ReadLedger => format!(
             "{problem}; send any API token as `Authorization: Bearer TOKEN`, or log in with \
              `mesh30k dashboard`; the node's owner creates a token with \
              `mesh30k node token add NAME`"

@@ -49,12 +49,13 @@ pub(super) async fn report(
 }
 
 fn page(ledger: &LedgerReader, from: Height, sums: CarbonReport) -> Result<CarbonPage, StateError> {
+    // Decode the blocks first, because the next block waits for as long as the state is held.
+    let range = ledger
+        .store()
+        .carbon_page(from, sums)
+        .map_err(|error| StateError::Storage(error.to_string()))?;
     ledger.read(|state| {
         let tip = query::tip(state)?;
-        let range = ledger
-            .store()
-            .carbon_page(from, sums)
-            .map_err(|error| StateError::Storage(error.to_string()))?;
         Ok(CarbonPage {
             from,
             next: range.next,
@@ -103,9 +104,9 @@ pub(super) async fn credits(
 pub(super) async fn declarations(
     State(state): State<ApiState>,
 ) -> Result<Json<Vec<DeclarationRow>>, ApiError> {
-    let ledger = state.ledger().reader().clone();
-    let pending =
-        blocking(move || ledger.read(|state| query::pending_declarations(state, DECLARATION_ROWS)));
+    // Read the store directly. A consistent view of so many rows would delay the next block.
+    let store = state.ledger().reader().store().clone();
+    let pending = blocking(move || query::pending_declarations(&store, DECLARATION_ROWS));
     let mut pending = pending.await?.map_err(|error| ApiError::internal(&error))?;
 
     pending.sort_by_key(|(_, record)| Reverse(record.declared_at));

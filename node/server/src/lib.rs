@@ -21,8 +21,8 @@
 //!
 //! `via` carries task requests between members. They enter at layer 2, with the member's token.
 //!
-//! [`serve_public`] is a separate server for a public port. It shares only the accept loop with the
-//! API.
+//! [`serve_public`] serves the public port. Its [`Gateway`] passes the ledger's routes to the same
+//! handlers, with rate limits for each address in place of layers 2 and 3.
 //!
 //! The router and the OpenAPI [`description`] are built from the same route table, so they cannot
 //! diverge. Clients sign transactions, events and operator commands themselves. The one exception
@@ -36,6 +36,8 @@ mod blobs;
 mod carbon;
 mod dashboard;
 mod events;
+mod explorer;
+mod gateway;
 mod gov;
 mod http;
 mod ledger;
@@ -54,6 +56,7 @@ mod status;
 mod tasks;
 mod why;
 
+pub use gateway::Gateway;
 pub use http::hosts::AllowedHosts;
 pub use http::problem::{PROBLEM_TYPES, ProblemType};
 pub use http::public::{PublicFiles, serve_public};

@@ -24,6 +24,8 @@ use crate::state::ApiState;
 
 /// Time for which an encoding of the metrics is reused.
 const REUSE_MS: u64 = 1_000;
+/// Maximum number of connections.
+const CONNECTIONS_MAX: u32 = 256;
 
 #[derive(Clone)]
 struct MetricsPort {
@@ -47,7 +49,8 @@ pub async fn serve_metrics(
         state,
         cached: Arc::default(),
     });
-    connections::serve(listener, app, Limits::of_public_port(), Some(metrics), stop).await;
+    let limits = Limits::of_public_port(CONNECTIONS_MAX);
+    connections::serve(listener, app, limits, Some(metrics), stop).await;
     Ok(())
 }
 

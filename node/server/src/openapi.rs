@@ -5,9 +5,9 @@ use aide::openapi::{
     Operation, Parameter, ParameterSchemaOrContent, ReferenceOr, SecurityRequirement, StatusCode,
 };
 use aide::{OperationOutput, UseApi};
-use axum::Json;
 use axum::http::header;
 use axum::response::IntoResponse as _;
+use axum::{Extension, Json};
 use mesh30k_api::live::LiveMessage;
 use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
@@ -20,6 +20,7 @@ use super::auth;
 use super::ledger::blocking;
 use super::routes::{Answers, Described, event_stream};
 use super::server::routes;
+use crate::gateway::{self, ViaGateway};
 use crate::http::bearer::SCHEMES;
 use crate::http::problem::{self, ApiError, PROBLEM_JSON};
 
@@ -29,20 +30,49 @@ const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers 
     node that is behind a proxy. \
     `/mcp` and `/openai/v1` follow the MCP and OpenAI specifications and are not described here.";
 
+const ABOUT_GATEWAY: &str = "The gateway of a mesh30k network. It needs no token. Amounts are \
+    integers in uFTNS (millionths of an FTNS), and field names end with their unit. Integers have \
+    up to 64 bits. Beyond a rate limit, a request gets status 429 with a `Retry-After` header.";
+
 /// Returns the OpenAPI description that `GET /v1/openapi.json` serves.
 pub fn description() -> Value {
-    let described = routes().described;
-    let description = generate::in_context(|context| describe(&described, context));
+    description_of(&routes().described)
+}
+
+/// Returns the description of the routes that a gateway serves.
+fn gateway_description() -> Value {
+    let mut described = routes().described;
+    described.retain(|described| gateway::serves(&described.route));
+    let mut description = description_of(&described);
+
+    description["info"]["description"] = ABOUT_GATEWAY.into();
+    description["components"]["securitySchemes"] = json!({});
+    for Described { route, .. } in described {
+        let method = route.method.as_str().to_lowercase();
+        description["paths"][route.path][method]["security"] = json!([]);
+    }
+    description
+}
+
+fn description_of(described: &[Described]) -> Value {
+    let description = generate::in_context(|context| describe(described, context));
     generate::reset_context();
     description
 }
 
 /// Serves the description. It is built on first use and cached as text, which is much smaller than
 /// the JSON tree.
-pub(super) async fn serve() -> Result<UseApi<axum::response::Response, Json<Value>>, ApiError> {
-    static TEXT: OnceCell<String> = OnceCell::const_new();
-    let text = TEXT
-        .get_or_try_init(|| blocking(|| description().to_string()))
+pub(super) async fn serve(
+    via_gateway: Option<Extension<ViaGateway>>,
+) -> Result<UseApi<axum::response::Response, Json<Value>>, ApiError> {
+    static OF_NODE: OnceCell<String> = OnceCell::const_new();
+    static OF_GATEWAY: OnceCell<String> = OnceCell::const_new();
+    let (cache, build): (_, fn() -> Value) = match via_gateway {
+        Some(_) => (&OF_GATEWAY, gateway_description),
+        None => (&OF_NODE, description),
+    };
+    let text = cache
+        .get_or_try_init(|| blocking(move || build().to_string()))
         .await?;
     Ok(
         ([(header::CONTENT_TYPE, "application/json")], text.as_str())
@@ -106,10 +136,7 @@ fn request(Described { route, takes, .. }: &Described, context: &mut GenContext)
         scheme.add_to(&mut operation);
     }
     // An empty requirement makes the token optional. The node's network and settings decide.
-    if matches!(
-        route.permission,
-        Permission::ReadMetrics | Permission::ReadMesh
-    ) {
+    if route.permission == Permission::ReadMetrics || route.permission.is_read() {
         operation.security.push(SecurityRequirement::default());
     }
 

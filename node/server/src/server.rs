@@ -89,6 +89,7 @@ pub(super) fn routes() -> Routes {
         .merge(crate::mesh::conflicts::routes())
         .merge(crate::models::conversations::routes())
         .merge(event_routes())
+        .merge(crate::explorer::routes())
         .merge(gov::routes())
         .merge(health::routes())
         .merge(ledger_routes())
@@ -142,8 +143,7 @@ fn ledger_routes() -> Routes {
         .route(routes::ACCOUNT_KEYS, ledger::keys)
         .route(routes::ACCOUNT_REWARDS, rewards::account_rewards)
         .route(routes::RECEIPT, ledger::receipt)
-        .route(routes::ACCOUNT_PROOF, proofs::account)
-        .route(routes::KEY_PROOF, proofs::key)
+        .merge(proofs::routes())
         .route(routes::BLOCK, ledger::block)
         .route(routes::EVIDENCE, ledger::evidence)
         .route(routes::STAKES, stakes::stakes)
@@ -231,7 +231,7 @@ pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
 }
 
 /// Adds the node's version as the `Server` header, so that a client can report a version mismatch.
-fn with_version(mut response: Response) -> Response {
+pub(super) fn with_version(mut response: Response) -> Response {
     response.headers_mut().insert(
         header::SERVER,
         HeaderValue::from_static(mesh30k_api::problem::SERVER),
@@ -247,7 +247,7 @@ async fn no_such_path(uri: Uri) -> ApiError {
     ))
 }
 
-async fn no_such_method(method: Method, uri: Uri) -> ApiError {
+pub(super) async fn no_such_method(method: Method, uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(80).collect();
     ApiError::method_not_allowed(format!("`{path}` does not support {method}"))
 }

@@ -49,11 +49,16 @@ struct Request {
 
 impl Default for Gate {
     fn default() -> Self {
-        Self(Arc::new(KeyedBudget::new(CALLER_PERMITS, TOTAL_PERMITS)))
+        Self::new(CALLER_PERMITS, TOTAL_PERMITS)
     }
 }
 
 impl Gate {
+    /// Creates a gate with `caller_permits` for each caller, and `total_permits` for all together.
+    pub fn new(caller_permits: usize, total_permits: usize) -> Self {
+        Self(Arc::new(KeyedBudget::new(caller_permits, total_permits)))
+    }
+
     /// Runs `handler` as a request of `caller`. `None` stands for all callers without a token.
     pub fn scope<F: Future>(
         &self,

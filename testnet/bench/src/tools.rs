@@ -25,11 +25,6 @@ pub fn cpu_of(pid: u32) -> Result<Duration> {
     Ok(process::cpu_time_of_threads(pid)?)
 }
 
-/// Returns the CPU time of the calling thread.
-pub fn cpu_of_thread() -> Result<Duration> {
-    Ok(process::cpu_time_of_this_thread()?)
-}
-
 /// Returns the resident set size of a process, in bytes.
 pub fn rss_of(pid: u32) -> Result<u64> {
     Ok(process::memory_kib(pid, Memory::Resident)? << 10)
@@ -115,8 +110,8 @@ mod tests {
         assert!(rss_of(std::process::id()).unwrap() > block.len() as u64);
         // The loop waits for CPU time, because a busy machine may give this thread very little in a
         // fixed period.
-        let target = cpu_of_thread().unwrap() + Duration::from_millis(20);
-        while cpu_of_thread().unwrap() < target {}
+        let target = process::cpu_time_of_this_thread() + Duration::from_millis(20);
+        while process::cpu_time_of_this_thread() < target {}
         assert!(cpu_of(std::process::id()).unwrap() >= target);
         let mut numbers = SplitMix64::new(1);
         assert!((0..1_000).all(|_| numbers.below(7) < 7) && numbers.below(0) == 0);

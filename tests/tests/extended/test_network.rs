@@ -4,6 +4,7 @@
 
 mod clocks;
 mod first_day;
+mod lying_gateway;
 mod models;
 mod month;
 mod programs;
@@ -140,7 +141,10 @@ impl Person {
 fn http(address: &str, request: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream
-        .write_all(format!("{request} HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes())
+        .write_all(
+            format!("{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")
+                .as_bytes(),
+        )
         .unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
@@ -177,7 +181,15 @@ fn check_public_port(address: &str, join: &str) {
             "{path}"
         );
     }
-    assert!(http(address, "POST /v1/transactions").starts_with("HTTP/1.1 405"));
+    assert!(http(address, "POST /v1/tasks").starts_with("HTTP/1.1 404"));
+    wait_until("the gateway is open", OUTCOME_TIMEOUT, || {
+        let answer = http(address, "GET /v1/validators");
+        if answer.starts_with("HTTP/1.1 200") {
+            Ok(())
+        } else {
+            Err(answer)
+        }
+    });
 }
 
 /// Runs the guide's steps 3 and 4 of the handover. `keys` maps its placeholders to the successors'

@@ -22,6 +22,7 @@ mod native_jobs;
 mod permissions;
 mod plans;
 mod private_mesh;
+mod public_port;
 mod readme;
 mod registry;
 mod safety;

@@ -7,7 +7,9 @@ use std::net::TcpStream;
 
 use mesh30k_api::routes::{self, Method, ROUTES, Route};
 use mesh30k_tests::member::Member;
+use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::native::{joined, ok, started, write};
+use mesh30k_tests::public_port::Visitor;
 use mesh30k_tests::wait::OUTCOME_TIMEOUT;
 use serde_json::{Value, json};
 
@@ -133,6 +135,7 @@ fn try_as(caller: &str, all: &[Route], server: &Member, laptop: &Member) -> Vec<
             bearer(attached["token"].as_str().unwrap())
         }
         "`--via` member" => return try_via(all, server, laptop),
+        "Gateway" => return try_gateway(all),
         "Job with `--models`" => return try_as_job(all, server),
         _ => panic!("unknown caller {caller}"),
     };
@@ -152,6 +155,25 @@ fn try_via(all: &[Route], server: &Member, laptop: &Member) -> Vec<String> {
             send(laptop, route.method, &target, &headers)
         })
         .collect()
+}
+
+/// A private mesh has no gateway, so this starts a public network. The owner token must not help.
+fn try_gateway(all: &[Route]) -> Vec<String> {
+    let mesh = TestMesh::start_with_gateways(1, 1, 4, |_| {});
+    let authorization = format!("Bearer {}", mesh.api(1).token().unwrap());
+    let headers = [("Authorization", authorization.as_str())];
+    let mut visitor = Visitor::connect(&mesh.gateway_url(1), &headers);
+
+    let mut answers = Vec::new();
+    for route in all {
+        let answer = visitor.send(route.method.as_str(), &example(route), "");
+        assert!(![401, 429].contains(&answer.status), "{route}: {answer:?}");
+        answers.push(match answer.status {
+            200..300 => answer.status.to_string(),
+            status => format!("{status} {}", answer.body),
+        });
+    }
+    answers
 }
 
 fn try_as_job(all: &[Route], server: &Member) -> Vec<String> {

@@ -85,7 +85,7 @@ impl Lookup {
             {
                 Some(token) => client.with_token(token),
                 // Every token reads the mesh alike, so the user's own gives the assistant no more.
-                None if permission == Permission::ReadMesh => client,
+                None if permission.is_read() => client,
                 // An assistant must never get the owner's rights, which the client would look up.
                 None => client.without_token(),
             },

@@ -132,8 +132,9 @@ section! {
         /// Unix time at which the network shuts down, from the network file; 0 for never.
         #[key(Kind::Integer(0, i64::MAX), default = "0", unit = "ms")]
         ends_ms: u64,
-        /// Public address on which to serve the network file and a status page over HTTP. If empty,
-        /// only a validator of a test network serves them, on the port of p2p.listen plus 50.
+        /// Public address on which to serve the network file, the front page, the explorer and the
+        /// gateway over HTTP. If empty, only a validator of a test network serves them, on the port
+        /// of p2p.listen plus 50.
         #[key(Kind::Socket, default = r#""""#)]
         publish: String,
         /// URL of a reverse proxy for network.publish, which the founder of a test network puts in

@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use futures::FutureExt as _;
 use tokio::task::{JoinError, JoinHandle};
 
+use super::meter;
 use super::task::{Label, OnPanic};
 
 type AnyOutput = Box<dyn Any + Send>;
@@ -34,13 +35,14 @@ fn spawn_erased(
     name: &'static str,
     work: Box<dyn FnOnce() -> AnyOutput + Send>,
 ) -> JoinHandle<AnyOutput> {
+    let meter = meter::current();
     tokio::task::spawn_blocking(move || {
         let _entered = Label {
             name,
             then: OnPanic::Propagate,
         }
         .enter();
-        work()
+        meter::measure(meter.as_deref(), work)
     })
 }
 

@@ -19,6 +19,7 @@
 
 mod blocking;
 mod child;
+mod meter;
 mod restart_delay;
 mod task;
 
@@ -37,6 +38,7 @@ use crate::{clock, output};
 
 pub use self::blocking::{BlockingTask, spawn_blocking};
 pub use self::child::die_with_parent;
+pub use self::meter::{CpuMeter, metered};
 pub use self::restart_delay::RestartDelay;
 pub use self::task::{Running, inject_panic, names};
 

@@ -460,6 +460,7 @@ fn registry_of_process() -> Result<Registry, MetricError> {
     registry.register(Box::new(supervise::PANICS.clone()))?;
     registry.register(Box::new(output::LOST.clone()))?;
     registry.register(Box::new(public_port::REQUESTS.clone()))?;
+    registry.register(Box::new(public_port::RATE_LIMITED.clone()))?;
     registry.register(Box::new(public_port::DROPPED.clone()))?;
     registry.register(Box::new(public_port::FILE_EXPIRY_S.clone()))?;
     Ok(registry)

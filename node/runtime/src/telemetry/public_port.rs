@@ -6,7 +6,7 @@
 use std::sync::LazyLock;
 
 use mesh30k_ledger::types::TimeMs;
-use prometheus::{IntCounter, IntGauge};
+use prometheus::{IntCounter, IntCounterVec, IntGauge, Opts};
 
 /// Number of requests that the port has answered.
 pub static REQUESTS: LazyLock<IntCounter> = LazyLock::new(|| {
@@ -14,10 +14,16 @@ pub static REQUESTS: LazyLock<IntCounter> = LazyLock::new(|| {
     IntCounter::new("mesh30k_public_requests_total", help).expect("the metric name is valid")
 });
 
+/// Number of requests that the port has refused with status 429, by class.
+pub static RATE_LIMITED: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    let help = "Requests that the public port refused with status 429, by class.";
+    let options = Opts::new("mesh30k_public_rate_limited_total", help);
+    IntCounterVec::new(options, &["class"]).expect("the metric and label names are valid")
+});
+
 /// Number of connections that the port has closed because of a limit.
 pub static DROPPED: LazyLock<IntCounter> = LazyLock::new(|| {
-    let help =
-        "Connections that the public port closed because of its rate limit or connection limit.";
+    let help = "Connections that the public port closed because of its connection limits.";
     IntCounter::new("mesh30k_public_connections_dropped_total", help)
         .expect("the metric name is valid")
 });

@@ -31,7 +31,7 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 /// request, so they must return the current state.
 pub trait Machine: Send + Sync {
     /// Returns a client for one request that needs `permission`. It has the assistant's token or
-    /// none. Only for [`Permission::ReadMesh`] may it have the user's own.
+    /// none. Only for [`Permission::is_read`] may it have the user's own.
     fn node(&self, permission: Permission) -> Result<ApiClient, String>;
 
     /// Returns the local files that tools may use.

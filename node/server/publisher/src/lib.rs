@@ -13,10 +13,12 @@
 //!
 //! # Data flow
 //! The publisher is a client of its node's HTTP API. It reads the ledger, renders the page and
-//! renews the file, and puts both into memory, from where the public port serves them.
+//! renews the file, and puts both into memory, from where the public port serves them. The
+//! port also serves the node's [`Gateway`], whose handlers run on the port's own threads.
 //!
 //! # Invariants
-//! - A request on the public port never reaches the node's API.
+//! - A request on the public port reaches only the routes of the gateway, whatever token it has.
+//! - A private mesh has no public port.
 //! - A mirror's edition is adopted only if the ledger's current operators have signed it, and it
 //!   succeeds this node's edition.
 //! - A validator token is redeemed before the vote for its holder, so a restart cannot vote again.
@@ -28,3 +30,5 @@ pub mod page;
 pub mod proof;
 pub mod seat_token;
 pub mod service;
+
+pub use mesh30k_server::Gateway;

@@ -1,10 +1,10 @@
 //! The work of a node that has `network.publish` set, or that is a validator of a public test
 //! network.
 //!
-//! One thread serves the network file and the status page from memory. Another one is a client of
-//! the node's API. It regenerates the page, adopts newer editions from the other validators, renews
-//! the file if the node's key alone may sign it, and votes for the holders of this node's validator
-//! tokens.
+//! One thread serves the public port: the network file and the front page from memory, and the
+//! gateway. Another one is a client of the node's API. It regenerates the page, adopts newer
+//! editions from the other validators, renews the file if the node's key alone may sign it, and
+//! votes for the holders of this node's validator tokens.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -28,8 +28,10 @@ use mesh30k_ledger::types::{PERIOD_MS, ProposalId, SpanMs};
 use mesh30k_membership::probe::socket_of;
 use mesh30k_platform::files::{Access, replace};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::open_files;
+use mesh30k_runtime::priority::lower_thread_priority;
 use mesh30k_runtime::telemetry::public_port;
-use mesh30k_server::{PublicFiles, serve_public};
+use mesh30k_server::{Gateway, PublicFiles, serve_public};
 use mesh30k_terminal::{UsageError, note, sentence};
 
 use super::host::{Host, set_pages};
@@ -49,6 +51,8 @@ const REFRESH_MS: u64 = 60_000;
 /// Maximum number of proposals to read in one tick. After a start, this many of the newest are read
 /// again.
 const PROPOSALS_PER_TICK: u64 = 100;
+/// Number of threads for the gateway's expensive work: one for reads, and one for transactions.
+const BLOCKING_THREADS: usize = 2;
 
 struct Publisher {
     client: ApiClient,
@@ -69,7 +73,9 @@ struct Publisher {
 
 /// Starts publishing if the configuration asks for it, or once the node is a validator of a test
 /// network. The threads end with the process.
-pub fn start(config: &Config) -> Result<()> {
+///
+/// The port's gateway answers 503 until the caller opens `gateway`.
+pub fn start(config: &Config, gateway: Gateway) -> Result<()> {
     let folder = std::path::absolute(&config.node.data_dir)?;
     let client = ApiClient::new(&config.api.listen.to_string());
     let thread = thread::Builder::new().name("publisher".into());
@@ -77,7 +83,7 @@ pub fn start(config: &Config) -> Result<()> {
     if let Some(address) = config.network.publish() {
         let publisher = Publisher {
             url: Host::announced(config).map(|host| host.public_url(config)),
-            ..Publisher::open(client, folder, address, Vec::new())?
+            ..Publisher::open(client, folder, address, Vec::new(), gateway)?
         };
         thread
             .spawn(move || publisher.run())
@@ -95,6 +101,7 @@ pub fn start(config: &Config) -> Result<()> {
             client,
             folder,
             SocketAddr::new(p2p.ip(), port),
+            gateway,
         ) {
             Ok(publisher) => publisher.run(),
             Err(error) => note(format_args!(
@@ -121,14 +128,21 @@ pub fn dual_stack_wildcard() -> IpAddr {
     }
 }
 
-/// Serves `files` on a thread of their own, so that a flood of requests cannot take the node's
+/// Serves the public port on threads of its own, so that a flood of requests cannot take the node's
 /// threads.
-fn serve(listener: TcpListener, files: PublicFiles) -> Result<()> {
+fn serve(listener: TcpListener, files: PublicFiles, gateway: Gateway) -> Result<()> {
+    // The port derives its connection limit from this limit, before the node would raise it.
+    open_files::raise_limit();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        .max_blocking_threads(BLOCKING_THREADS)
+        .on_thread_start(lower_thread_priority)
         .build()?;
     let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
-    let work = move || runtime.block_on(serve_public(listener, files));
+    let work = move || {
+        lower_thread_priority();
+        runtime.block_on(serve_public(listener, files, gateway));
+    };
     thread::Builder::new()
         .name("public-port".into())
         .spawn(work)
@@ -143,6 +157,7 @@ impl Publisher {
         folder: PathBuf,
         address: SocketAddr,
         contacts: Vec<String>,
+        gateway: Gateway,
     ) -> Result<Self> {
         let network =
             saved_network(&folder)?.filter(|file| !file.genesis().kind().is_membership_closed());
@@ -168,7 +183,7 @@ impl Publisher {
         };
 
         publisher.expose();
-        serve(listener, publisher.files.clone())?;
+        serve(listener, publisher.files.clone(), gateway)?;
         Ok(publisher)
     }
 
@@ -177,6 +192,7 @@ impl Publisher {
         client: ApiClient,
         folder: PathBuf,
         mut address: SocketAddr,
+        gateway: Gateway,
     ) -> Result<Self> {
         let account = KeyPolicy::single(account_key(&folder)?.public()).account();
         let contacts = loop {
@@ -194,7 +210,7 @@ impl Publisher {
         if address.ip().is_unspecified() {
             address.set_ip(dual_stack_wildcard());
         }
-        Self::open(client, folder, address, contacts)
+        Self::open(client, folder, address, contacts, gateway)
     }
 
     fn run(mut self) {

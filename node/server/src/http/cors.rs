@@ -1,7 +1,8 @@
 //! Cross-origin resource sharing (CORS) for the model gateway.
 //!
 //! A page whose origin is in `api.allowed_origins` may call the gateway, with an API key like any
-//! other client. No other route sends CORS headers, and credentials are never allowed.
+//! other client. No other route of the local API sends CORS headers, and credentials are never
+//! allowed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::hosts::AllowedHosts;
 
 const GATEWAY_PREFIX: &str = "/openai/";
 /// The time for which a browser may reuse the answer to a preflight.
-const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
+pub(super) const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(600);
 
 /// Returns the request's origin, if CORS allows the request.
 pub(crate) fn allowed_origin<'a>(

@@ -34,7 +34,7 @@ macro_rules! kinds {
 }
 
 kinds! {
-    BAD_REQUEST: "/problems/bad-request", BAD_REQUEST, "Bad request",
+    BAD_REQUEST: problem::BAD_REQUEST, BAD_REQUEST, "Bad request",
         "A parameter or the request body is invalid. See `detail` for the cause.";
     NO_AGENTS_MATCH: problem::NO_AGENTS_MATCH, BAD_REQUEST, "No agents match",
         "No agent matches the given scope and classes. Widen the filters.";
@@ -43,7 +43,7 @@ kinds! {
     FORBIDDEN: "/problems/forbidden", FORBIDDEN, "Forbidden",
         "The host or origin of the request is not allowed. See `detail` for the setting that \
          allows it.";
-    NOT_FOUND: "/problems/not-found", NOT_FOUND, "Not found",
+    NOT_FOUND: problem::NOT_FOUND, NOT_FOUND, "Not found",
         "The path or resource does not exist on this node. A node that is catching up may have it \
          later.";
     METHOD_NOT_ALLOWED: "/problems/method-not-allowed", METHOD_NOT_ALLOWED, "Method not allowed",
@@ -57,6 +57,9 @@ kinds! {
          state has changed.";
     REFUSED: "/problems/refused", UNPROCESSABLE_ENTITY, "Refused",
         "The request is well-formed but violates the rule given in `detail`.";
+    RATE_LIMITED: "/problems/rate-limited", TOO_MANY_REQUESTS, "Too many requests",
+        "A gateway's rate limit was exceeded. Retry after the seconds in the `Retry-After` header, \
+         or use another gateway.";
     UNAVAILABLE: "/problems/unavailable", SERVICE_UNAVAILABLE, "Service unavailable",
         "The node is busy, catching up or disconnected. Retry after a delay, or use another node.";
     INTERNAL: "/problems/internal", INTERNAL_SERVER_ERROR, "Internal server error",
@@ -166,6 +169,11 @@ impl ApiError {
         Self::new(&REFUSED, detail)
     }
 
+    /// 429: a rate limit of the public port was exceeded.
+    pub(super) fn rate_limited(detail: impl Into<String>) -> Self {
+        Self::new(&RATE_LIMITED, detail)
+    }
+
     /// 503: the node is temporarily unavailable.
     pub(crate) fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(&UNAVAILABLE, detail)
@@ -185,7 +193,11 @@ impl ApiError {
 
     /// 500: a handler panicked. The panic hook has logged the location.
     pub(crate) fn broken() -> Self {
-        let detail = "internal error (a bug); see the node's log for details";
+        Self::failed("internal error (a bug); see the node's log for details")
+    }
+
+    /// 500: an internal error whose cause is logged already.
+    pub(crate) fn failed(detail: &str) -> Self {
         Self::new(&INTERNAL, detail)
     }
 }

@@ -1,35 +1,47 @@
-//! A static file server for a port that is open to the internet.
+//! The server of a port that is open to the internet: a few files from memory, the explorer, and
+//! the [`Gateway`].
 //!
-//! It serves a few files from memory, and has no access to the node's state, so a request causes no
-//! work in the node. Each connection carries one request. A rate limit on connections per address
-//! prefix therefore also bounds the traffic.
+//! A request belongs to one of three classes: files, reads and transactions. Each has its own rate
+//! limits, which `admission` applies before the request's body is read. Any page may call the port
+//! (CORS), because it knows no credentials.
+
+mod admission;
+mod limiter;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::State;
-use axum::http::{Method, StatusCode, Uri, header};
+use axum::extract::{Extension, Request, State};
+use axum::http::{HeaderValue, Method, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
-use mesh30k_ledger::types::TimeMs;
-use mesh30k_p2p::{AddressPrefix, Multiaddr};
-use mesh30k_runtime::clock::monotonic;
+use futures::FutureExt as _;
+use mesh30k_api::permissions::Permission;
+use mesh30k_runtime::access::{
+    PUBLIC_CONNECTIONS_PER_PREFIX, PUBLIC_FILES, PUBLIC_READS, PUBLIC_TRANSACTIONS,
+};
+use mesh30k_runtime::budget::{BudgetPermit, KeyedBudget};
+use mesh30k_runtime::supervise;
 use mesh30k_runtime::telemetry::public_port;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tower_http::cors::{AllowHeaders, Any, CorsLayer};
+use tower_service::Service as _;
 
-use super::connections::{Limits, serve_admitted};
+use self::admission::{Admission, client_of, is_proxy, prefix_of};
+use super::connections::{Connection, Limits, SocketPair, serve_admitted};
+use super::cors::PREFLIGHT_MAX_AGE;
+use super::problem::ApiError;
+use crate::dashboard;
+use crate::gateway::{Gateway, route_of, unknown_path};
+use crate::server::with_version;
 
-/// Length of a window of the rate limit.
-const WINDOW_MS: u64 = 60_000;
-/// Maximum number of connections from one address prefix in a window. A view of the status page
-/// takes four, and then twelve in each window while its tab is visible.
-const CONNECTIONS_PER_PREFIX: u32 = 240;
-/// Maximum number of address prefixes in a window.
-const PREFIXES_MAX: usize = 65_536;
+/// Maximum number of connections. It exceeds the sum of the limits on concurrent requests.
+const CONNECTIONS_MAX: u32 = 1_024;
 const INDEX: &str = "index.html";
 const TEXT: &str = "text/plain; charset=utf-8";
 
@@ -48,57 +60,122 @@ impl PublicFiles {
     }
 }
 
-/// Serves `files` to anyone. The future never completes.
-pub async fn serve_public(listener: TcpListener, files: PublicFiles) {
-    let app = Router::new().fallback(answer).with_state(files);
-    let mut rate_limit = PrefixRateLimit::starting_at(monotonic());
-    let admit = move |client: IpAddr| rate_limit.admit(monotonic(), client);
-    let count_drop = || public_port::DROPPED.inc();
+struct PublicPort {
+    files: PublicFiles,
+    /// The explorer, and the scripts that it shares with the dashboard.
+    pages: Router,
+    gateway: Gateway,
+    for_files: Admission,
+    for_reads: Admission,
+    for_transactions: Admission,
+}
+
+/// Serves `files`, the explorer and `gateway` to anyone. The future never completes.
+///
+/// Run it on a runtime of its own, because the gateway's handlers run where it does.
+pub async fn serve_public(listener: TcpListener, files: PublicFiles, gateway: Gateway) {
+    let connections = KeyedBudget::without_total(PUBLIC_CONNECTIONS_PER_PREFIX);
+    let admit = move |peer: IpAddr| {
+        // A reverse proxy carries many clients.
+        if is_proxy(peer) {
+            return Some(BudgetPermit::default());
+        }
+        connections.of(prefix_of(peer)).try_acquire(1).ok()
+    };
     serve_admitted(
         listener,
-        app,
-        Limits::of_public_port(),
+        app(files, gateway),
+        Limits::of_public_port(CONNECTIONS_MAX),
         CancellationToken::new(),
         admit,
-        count_drop,
+        || public_port::DROPPED.inc(),
     )
     .await;
 }
 
-async fn answer(State(files): State<PublicFiles>, method: Method, uri: Uri) -> Response {
+fn app(files: PublicFiles, gateway: Gateway) -> Router {
+    let port = PublicPort {
+        files,
+        pages: dashboard::files().fallback(|| async { unknown_path() }),
+        gateway,
+        for_files: Admission::new(PUBLIC_FILES),
+        for_reads: Admission::new(PUBLIC_READS),
+        for_transactions: Admission::new(PUBLIC_TRANSACTIONS),
+    };
+    let cors = CorsLayer::new()
+        .allow_origin(Any)
+        .allow_methods([Method::GET, Method::POST])
+        .allow_headers(AllowHeaders::mirror_request())
+        .expose_headers(Any)
+        .max_age(PREFLIGHT_MAX_AGE);
+    Router::new()
+        .fallback(answer)
+        .layer(cors)
+        .with_state(Arc::new(port))
+}
+
+async fn answer(
+    State(port): State<Arc<PublicPort>>,
+    Extension(sockets): Extension<SocketPair>,
+    request: Request,
+) -> Response {
     public_port::REQUESTS.inc();
-    let name = match uri.path().trim_start_matches('/') {
-        "" => INDEX,
-        name => name,
+    let prefix = prefix_of(client_of(sockets.client.ip(), request.headers()));
+    let admission = match route_of(&request) {
+        None => &port.for_files,
+        Some(route) if route.permission == Permission::Transact => &port.for_transactions,
+        Some(_) => &port.for_reads,
     };
+    let mut response = admission.run(prefix, port.handle(request)).await;
 
-    let refusal = |status: StatusCode, text: &'static str| {
-        (status, TEXT, Bytes::from_static(text.as_bytes()))
-    };
-    let is_read = method == Method::GET || method == Method::HEAD;
-    let (status, media_type, body) = match files.get(name) {
-        _ if !is_read => refusal(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "This port serves only GET and HEAD.\n",
-        ),
-        Some(body) => (StatusCode::OK, media_type_of(name), body),
-        None if name == INDEX => refusal(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "The node is starting. Try again soon.\n",
-        ),
-        None => refusal(
-            StatusCode::NOT_FOUND,
-            "This port serves only / and /network.json.\n",
-        ),
-    };
-
-    let headers = [
-        (header::CONTENT_TYPE, media_type),
+    for (name, value) in [
         (header::CACHE_CONTROL, "no-cache"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::CONNECTION, "close"),
-    ];
-    (status, headers, body).into_response()
+    ] {
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
+    }
+    with_version(response)
+}
+
+impl PublicPort {
+    /// Answers an admitted request.
+    async fn handle(&self, request: Request) -> Response {
+        // Otherwise a flood of new connections would end a payment that waits for its block.
+        if let Some(connection) = request.extensions().get::<Arc<Connection>>() {
+            connection.protect();
+        }
+
+        let handled = supervise::named("public-request", self.dispatch(request));
+        match AssertUnwindSafe(handled).catch_unwind().await {
+            Ok(answer) => answer.into_response(),
+            Err(_) => ApiError::broken().into_response(),
+        }
+    }
+
+    async fn dispatch(&self, request: Request) -> Result<Response, ApiError> {
+        if route_of(&request).is_some() {
+            return self.gateway.call(request).await;
+        }
+        if request.method() != Method::GET && request.method() != Method::HEAD {
+            return Err(unknown_path());
+        }
+
+        let name = match request.uri().path().trim_start_matches('/') {
+            "" => INDEX,
+            name => name,
+        };
+        if let Some(body) = self.files.get(name) {
+            return Ok(([(header::CONTENT_TYPE, media_type_of(name))], body).into_response());
+        }
+        // The dashboard's own front page is not for this port.
+        if name == INDEX {
+            return Err(ApiError::starting("the node is starting; retry shortly"));
+        }
+        let Ok(response) = self.pages.clone().call(request).await;
+        Ok(response)
+    }
 }
 
 fn media_type_of(name: &str) -> &'static str {
@@ -112,59 +189,115 @@ fn media_type_of(name: &str) -> &'static str {
     }
 }
 
-/// A fixed-window rate limit on the connections of each address prefix.
-struct PrefixRateLimit {
-    window_start: TimeMs,
-    connections: BTreeMap<AddressPrefix, u32>,
-}
-
-impl PrefixRateLimit {
-    const fn starting_at(window_start: TimeMs) -> Self {
-        Self {
-            window_start,
-            connections: BTreeMap::new(),
-        }
-    }
-
-    fn admit(&mut self, now: TimeMs, client: IpAddr) -> bool {
-        // Exempt a reverse proxy on this machine. It forwards many clients, and has its own limits.
-        if client.to_canonical().is_loopback() {
-            return true;
-        }
-
-        if now.since_ms(self.window_start) >= WINDOW_MS {
-            *self = Self::starting_at(now);
-        }
-        let prefix = AddressPrefix::of(&Multiaddr::from(client));
-        if self.connections.len() >= PREFIXES_MAX && !self.connections.contains_key(&prefix) {
-            return false;
-        }
-
-        let connections = self.connections.entry(prefix).or_default();
-        *connections = connections.saturating_add(1);
-        *connections <= CONNECTIONS_PER_PREFIX
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use axum::body::Body;
+    use axum::http::StatusCode;
+    use mesh30k_runtime::access::PUBLIC_BODY_BYTES_MAX;
+
     use super::*;
 
-    #[test]
-    fn flood_from_one_prefix_does_not_lock_out_others() {
-        let mut rate_limit = PrefixRateLimit::starting_at(TimeMs(0));
-        let neighbours = (0..=u8::MAX)
-            .cycle()
-            .take(1_000)
-            .map(|host| IpAddr::from([192, 0, 2, host]));
-        assert_eq!(
-            neighbours
-                .filter(|client| rate_limit.admit(TimeMs(1), *client))
-                .count(),
-            240
-        );
-        assert!(rate_limit.admit(TimeMs(2), IpAddr::from([198, 51, 100, 1])));
-        assert!(!rate_limit.admit(TimeMs(59_999), IpAddr::from([192, 0, 2, 1])));
-        assert!(rate_limit.admit(TimeMs(60_000), IpAddr::from([192, 0, 2, 1])));
+    /// Sends a request from a page of another origin, through a port whose node is starting.
+    async fn send(app: &Router, method: &str, path: &str, body: Body) -> Response {
+        let sockets = SocketPair {
+            client: "192.0.2.1:5000".parse().unwrap(),
+            server: "192.0.2.2:7480".parse().unwrap(),
+        };
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("origin", "https://wallet.example")
+            .header("access-control-request-headers", "content-type")
+            .extension(sockets);
+        app.clone().call(request.body(body).unwrap()).await.unwrap()
+    }
+
+    fn starting() -> Router {
+        app(PublicFiles::default(), Gateway::default())
+    }
+
+    #[tokio::test]
+    async fn port_answers_before_the_node_has_started() {
+        let app = starting();
+        for (method, path, status) in [
+            ("GET", "/", 503),
+            ("GET", "//", 503),
+            ("GET", "/v1/genesis", 503),
+            ("POST", "/v1/transactions", 503),
+            ("GET", "/explorer", 200),
+            ("GET", "/page/style.css", 200),
+            ("GET", "/page/none.js", 404),
+            ("POST", "/explorer", 404),
+            ("GET", "/healthz", 404),
+            ("GET", "/v1/status", 404),
+            ("POST", "/v1/transactions/batch", 404),
+        ] {
+            let response = send(&app, method, path, Body::empty()).await;
+            assert_eq!(response.status(), status, "{method} {path}");
+            if status != 200 {
+                let kind = &response.headers()["content-type"];
+                assert_eq!(kind, "application/problem+json", "{method} {path}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn any_page_may_call_the_port_without_credentials() {
+        let app = starting();
+        let preflight = send(&app, "OPTIONS", "/v1/transactions", Body::empty()).await;
+        assert_eq!(preflight.status(), StatusCode::OK);
+        let allowed = preflight.headers();
+        assert_eq!(allowed["access-control-allow-methods"], "GET,POST");
+        assert_eq!(allowed["access-control-allow-headers"], "content-type");
+
+        let error = send(&app, "POST", "/v1/transactions", Body::empty()).await;
+        assert_eq!(error.headers()["access-control-expose-headers"], "*");
+        for response in [preflight, error] {
+            let headers = response.headers();
+            assert_eq!(headers["access-control-allow-origin"], "*");
+            assert!(!headers.contains_key("access-control-allow-credentials"));
+        }
+    }
+
+    #[tokio::test]
+    async fn body_has_a_limit() {
+        let app = starting();
+        for (bytes, status) in [
+            (PUBLIC_BODY_BYTES_MAX, 503),
+            (PUBLIC_BODY_BYTES_MAX + 1, 413),
+        ] {
+            let known = Body::from(vec![b' '; bytes]);
+            let chunked = Body::from_stream(Body::from(vec![b' '; bytes]).into_data_stream());
+            for body in [known, chunked] {
+                let response = send(&app, "POST", "/v1/transactions", body).await;
+                assert_eq!(response.status(), status, "{bytes}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn refusal_does_not_wait_for_the_body_and_spares_other_classes() {
+        let app = starting();
+        let stalled = || {
+            let body = Body::from_stream(futures::stream::pending::<std::io::Result<Bytes>>());
+            Box::pin(send(&app, "POST", "/v1/proofs/answers", body))
+        };
+        let mut waiting = Vec::new();
+        for _ in 0..PUBLIC_READS.of_prefix.at_once {
+            let mut request = stalled();
+            assert!(request.as_mut().now_or_never().is_none());
+            waiting.push(request);
+        }
+
+        let refused = stalled().now_or_never().unwrap();
+        assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
+        assert_eq!(refused.headers()["retry-after"], "1");
+        assert_eq!(refused.headers()["access-control-allow-origin"], "*");
+        let transaction = send(&app, "POST", "/v1/transactions", Body::empty()).await;
+        assert_eq!(transaction.status(), StatusCode::SERVICE_UNAVAILABLE);
+
+        drop(waiting);
+        let read = send(&app, "GET", "/v1/genesis", Body::empty()).await;
+        assert_eq!(read.status(), StatusCode::SERVICE_UNAVAILABLE);
     }
 }

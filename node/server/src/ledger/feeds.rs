@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use mesh30k_api::feeds::{EmergencyRow, IntensityAnswer, IntensityFeed, ZoneFilter, ZoneIntensity};
 use mesh30k_ledger::features::carbon::{FRESH_MS, Intensity};
 use mesh30k_ledger::query;
@@ -13,6 +13,7 @@ use mesh30k_ledger::types::{TimeMs, Zone};
 use mesh30k_runtime::clock;
 
 use super::blocking;
+use crate::gateway::ViaGateway;
 use crate::http::extract::Params;
 use crate::http::problem::ApiError;
 use crate::state::ApiState;
@@ -23,19 +24,19 @@ const SHOWN_HISTORY_MS: u64 = 24 * 3_600_000;
 /// Returns the effective carbon intensity of one zone, or of all known zones.
 pub(crate) async fn intensity(
     State(state): State<ApiState>,
+    via_gateway: Option<Extension<ViaGateway>>,
     Params(filter): Params<ZoneFilter>,
 ) -> Result<Json<IntensityAnswer>, ApiError> {
-    let ledger = state.ledger().clone();
+    // The feeds tell where the node is, and which services it uses.
     let feeds = state
         .grid()
+        .filter(|_| via_gateway.is_none())
         .map(|grid| grid.intensity_feeds(TimeMs(clock::wall_ms())))
         .unwrap_or_default();
-    let answer = blocking(move || {
-        ledger
-            .reader()
-            .read(|state| intensities(state, filter.zone, feeds))
-    })
-    .await?;
+
+    // Read the store directly. A consistent view of all nodes would delay the next block.
+    let store = state.ledger().reader().store().clone();
+    let answer = blocking(move || intensities(&store, filter.zone, feeds)).await?;
     Ok(Json(answer.map_err(|error| ApiError::internal(&error))?))
 }
 

@@ -1,16 +1,21 @@
 //! Health routes: operating mode, circuit breakers and the event log.
 
-use axum::Json;
+use std::time::Duration;
+
 use axum::extract::State;
+use axum::{Extension, Json};
 use mesh30k_api::event_log::{Change, Cursor, EventLogPage, NextChanges};
 use mesh30k_api::health::HealthReport;
 use mesh30k_api::routes;
 use mesh30k_api::transactions::HexBody;
 use mesh30k_api::wait::Wait;
 use mesh30k_ledger::codec::decode;
+use mesh30k_membership::event_log::EventLog;
 use mesh30k_membership::health::ApplyBreakerError;
+use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_types::command::MAX_SIGNED_COMMAND_BYTES;
 
+use crate::gateway::ViaGateway;
 use crate::http::extract::{Body, Params, unhex};
 use crate::http::problem::{ApiError, sentence};
 use crate::routes::Routes;
@@ -65,12 +70,20 @@ async fn order(
     Ok(Json(mesh.health().report()))
 }
 
-async fn event_log(State(state): State<ApiState>) -> Result<Json<Vec<Change>>, ApiError> {
-    Ok(Json(state.member()?.mesh.journal().newest(usize::MAX)))
+async fn event_log(
+    State(state): State<ApiState>,
+    via_gateway: Option<Extension<ViaGateway>>,
+) -> Result<Json<Vec<Change>>, ApiError> {
+    let mut changes = state.member()?.mesh.journal().newest(usize::MAX);
+    if via_gateway.is_some() {
+        changes.retain(|change| change.kind.is_governance());
+    }
+    Ok(Json(changes))
 }
 
 async fn next_changes(
     State(state): State<ApiState>,
+    via_gateway: Option<Extension<ViaGateway>>,
     Params(NextChanges {
         run,
         after,
@@ -79,5 +92,59 @@ async fn next_changes(
 ) -> Result<Json<EventLogPage>, ApiError> {
     let log = state.member()?.mesh.journal().clone();
     let wait = Wait { wait_ms }.duration();
-    Ok(Json(log.next_page(Cursor { run, after }, wait).await))
+    let cursor = Cursor { run, after };
+    Ok(Json(match via_gateway {
+        Some(_) => next_public_page(&log, cursor, wait).await,
+        None => log.next_page(cursor, wait).await,
+    }))
+}
+
+/// Like [`EventLog::next_page`], but only with the kinds of governance. The others describe the
+/// node and its peers, so they neither appear nor end the wait.
+async fn next_public_page(log: &EventLog, mut cursor: Cursor, wait: Duration) -> EventLogPage {
+    let began_us = monotonic_us();
+    let mut left = wait;
+    loop {
+        let mut page = log.next_page(cursor, left).await;
+        page.changes.retain(|change| change.kind.is_governance());
+        page.missed.retain(|kind| kind.is_governance());
+
+        left = wait.saturating_sub(Duration::from_micros(monotonic_us() - began_us));
+        let has_news = !page.changes.is_empty() || !page.missed.is_empty();
+        if has_news || left.is_zero() || page.next == cursor || page.next.run != cursor.run {
+            return page;
+        }
+        cursor = page.next;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use mesh30k_api::event_log::ChangeKind;
+    use mesh30k_runtime::telemetry::Metrics;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn gateway_follows_only_governance() {
+        let wait = Duration::from_secs(60);
+        let log = EventLog::new(Metrics::new().unwrap());
+        let start = next_public_page(&log, Cursor::default(), wait).await.next;
+        for _ in 0..1_000 {
+            log.info(ChangeKind::Failure, "node:2", "down", "");
+        }
+        assert!(!log.next_page(start, wait).await.missed.is_empty());
+
+        let mut next = Box::pin(next_public_page(&log, start, wait));
+        assert!(next.as_mut().now_or_never().is_none());
+        log.info(ChangeKind::Heal, "sector:1", "healed", "");
+        log.info(ChangeKind::Freeze, "global", "frozen", "");
+
+        let page = next.await;
+        let kinds: Vec<_> = page.changes.iter().map(|change| change.kind).collect();
+        assert_eq!(kinds, [ChangeKind::Freeze]);
+        let from_start = next_public_page(&log, start, wait).await;
+        assert!(from_start.missed.is_empty() && from_start.changes == page.changes);
+    }
 }

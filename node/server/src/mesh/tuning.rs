@@ -1,7 +1,7 @@
 //! Routes for canaries, and for the parameter changes that the node suggests.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use futures::future::join_all;
 use mesh30k_api::routes;
 use mesh30k_api::tuning::{
@@ -16,6 +16,7 @@ use mesh30k_ledger::types::{ProposalId, SectorId};
 use mesh30k_membership_core::tuning::{DAYS_NEEDED, DailyCounts, Regression, Suggestion, measure};
 use mesh30k_types::time::TimeUs;
 
+use crate::gateway::ViaGateway;
 use crate::http::extract::Segment;
 use crate::http::problem::ApiError;
 use crate::routes::Routes;
@@ -47,6 +48,7 @@ async fn canaries(State(state): State<ApiState>) -> Result<Json<Vec<CanaryRow>>,
 
 async fn canary(
     State(state): State<ApiState>,
+    via_gateway: Option<Extension<ViaGateway>>,
     Segment(id): Segment<ProposalId>,
 ) -> Result<Json<CanaryRow>, ApiError> {
     let found = state.ledger().reader().read(|ledger| {
@@ -61,7 +63,8 @@ async fn canary(
         })?;
 
     let mut row = canary_row(record, proposal.status);
-    if let (ProposalStatus::Canary, Ok(member)) = (row.status, state.member()) {
+    // A stranger must not make this node query the voters of every sector.
+    if let (ProposalStatus::Canary, Ok(member), None) = (row.status, state.member(), via_gateway) {
         let metric = row.canary.metric;
         join_all(row.sectors.iter_mut().map(|sector| async move {
             let voters = sector.reports.iter().map(|report| report.voter).collect();

@@ -13,12 +13,13 @@ use mesh30k_membership::sectors::{PublishedRegistry, Replica, Trust};
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::lead::SectorDelta;
 use mesh30k_membership_core::registry::{Capabilities, Query, SortKey};
+use mesh30k_platform::process::cpu_time_of_this_thread;
 use mesh30k_types::time::TimeUs;
 
 use super::load::{Load, ReadRequest};
 use super::population::{NOW, Population, SECTORS};
 use super::result::RegistryRun;
-use crate::tools::{LatencyStats, cpu_of_thread, now, rss_of, spin_until};
+use crate::tools::{LatencyStats, now, rss_of, spin_until};
 
 /// Capacity of the channel that notifies the reader thread of pending updates.
 const PENDING_MAX: usize = 65_536;
@@ -156,7 +157,7 @@ impl RegistryBench {
         entries: Vec<Entry>,
         pending: &SyncSender<PendingUpdate>,
     ) -> Result<Duration> {
-        let before = cpu_of_thread()?;
+        let before = cpu_time_of_this_thread();
         for (at, entry) in (0_u32..).zip(entries) {
             let due = start + load.entry_gap() * at;
             thread::sleep(due.saturating_duration_since(now()));
@@ -170,7 +171,7 @@ impl RegistryBench {
             }
             self.follow(population, &entry.bytes)?;
         }
-        Ok(cpu_of_thread()?.saturating_sub(before))
+        Ok(cpu_time_of_this_thread().saturating_sub(before))
     }
 }
 

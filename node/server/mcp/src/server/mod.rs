@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::permissions::Permission::{
-    Ask, Call, FollowWork, ProposePlans, ReadBudget, ReadMesh,
+    Ask, Call, FollowWork, ProposePlans, ReadBudget, ReadLedger, ReadMesh,
 };
 use mesh30k_ledger::types::Hash;
 use rmcp::model::{
@@ -71,8 +71,8 @@ static TOOLS: [Entry; 17] = [
     Entry::of::<plans::Actions>("plan_actions", &[ProposePlans]),
     Entry::of::<plans::Check>("plan_check", &[ProposePlans]),
     Entry::of::<plans::Simulate>("plan_simulate", &[ProposePlans]),
-    Entry::of::<queries::Balance>("balance", &[ReadMesh, ReadBudget]),
-    Entry::of::<queries::Carbon>("carbon", &[ReadMesh]),
+    Entry::of::<queries::Balance>("balance", &[ReadLedger, ReadBudget]),
+    Entry::of::<queries::Carbon>("carbon", &[ReadLedger]),
     Entry::of::<commands::Pay>("pay_command", &[]),
     Entry::of::<commands::Vote>("vote_command", &[]),
     Entry::of::<commands::Freeze>("freeze_command", &[]),

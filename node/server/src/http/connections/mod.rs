@@ -26,6 +26,7 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{open_files, supervise};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -41,8 +42,6 @@ use self::stall::StallTimeout;
 
 /// Maximum number of connections. It exceeds the sum of the limits on requests and streams.
 const CONNECTIONS_MAX: u32 = 4_096;
-/// Maximum number of connections to a public port.
-const PUBLIC_CONNECTIONS_MAX: u32 = 256;
 /// Maximum size of a connection's read buffer, and therefore of a request's headers.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// Pause after a failed `accept`, which usually means that the process has no free file descriptor.
@@ -78,11 +77,11 @@ impl Limits {
         }
     }
 
-    /// Returns the limits of a port that is open to the internet, and serves only small files.
-    pub(crate) fn of_public_port() -> Self {
+    /// Returns the limits of a port that is open to the internet. It gets fewer than
+    /// `connections_max` connections if the process has few file descriptors.
+    pub(crate) fn of_public_port(connections_max: u32) -> Self {
         let time_limit = Duration::from_secs(20);
-        let connections_max =
-            (Self::of_process().connections_max / 4).clamp(1, PUBLIC_CONNECTIONS_MAX);
+        let connections_max = (Self::of_process().connections_max / 4).clamp(1, connections_max);
         Self {
             connections_max,
             idle: time_limit,
@@ -121,17 +120,20 @@ pub(crate) async fn serve(
             metrics.count_drops("api_connections", 1);
         }
     };
-    serve_admitted(listener, app, limits, stop, |_| true, count_drop).await;
+    let admit = |_| Some(BudgetPermit::default());
+    serve_admitted(listener, app, limits, stop, admit, count_drop).await;
 }
 
-/// Like [`serve`], but closes a new connection at once unless `admit` accepts the client's address.
+/// Like [`serve`], but closes a new connection at once unless `admit` returns a permit for the
+/// client's address. The connection holds the permit.
+///
 /// Calls `count_drop` for each connection that it refuses or evicts.
 pub(super) async fn serve_admitted(
     listener: TcpListener,
     app: Router,
     limits: Limits,
     stop: CancellationToken,
-    mut admit: impl FnMut(IpAddr) -> bool,
+    mut admit: impl FnMut(IpAddr) -> Option<BudgetPermit>,
     count_drop: impl Fn(),
 ) {
     // The connections also stop if this future is dropped.
@@ -151,10 +153,10 @@ pub(super) async fn serve_admitted(
                     continue;
                 }
             };
-            if !admit(client.ip()) {
+            let Some(permit) = admit(client.ip()) else {
                 count_drop();
                 continue;
-            }
+            };
 
             if slots.available_permits() == 0 {
                 count_drop();
@@ -183,7 +185,7 @@ pub(super) async fn serve_admitted(
             );
             supervise::spawn("api-connection", async move {
                 served.await;
-                drop(slot);
+                drop((slot, permit));
             });
         }
     };

@@ -1,0 +1,115 @@
+//! Payments while strangers flood a validator's gateway.
+
+mod timing {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::thread;
+    use std::time::Duration;
+
+    use mesh30k_client::wallet::Wallet;
+    use mesh30k_ledger::operation::{Operation, Transfer};
+    use mesh30k_ledger::types::{AccountId, Uftns};
+    use mesh30k_runtime::access::PUBLIC_READS;
+    use mesh30k_tests::mesh::TestMesh;
+    use mesh30k_tests::public_port::Visitor;
+    use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, pause};
+
+    /// Each reader sends as much as one prefix may.
+    const READERS: u8 = 10;
+    /// The quiet and the flooded phases alternate, so that a drift affects both.
+    const ROUNDS: usize = 5;
+    const PAYMENTS_PER_PHASE: usize = 20;
+    /// Time in which a flood from one prefix uses up its burst.
+    const WARM_UP: Duration = Duration::from_secs(1);
+    const FLOOD_MAX: Duration = Duration::from_secs(60);
+
+    #[test]
+    #[ignore = "has a bound on speed: make soak"]
+    fn ten_times_the_read_limit_hardly_delays_payments() {
+        let mesh = TestMesh::start_with_gateways(4, 4, 20, |_| {});
+        let leader = mesh.leader();
+        let url = mesh.gateway_url(leader);
+        let wallet = mesh.wallet("alice", leader);
+        let bob = mesh.account("bob");
+        let targets = [
+            format!("/v1/accounts/{bob}/funds"),
+            format!("/v1/accounts/{bob}/history"),
+            format!("/v1/proofs/accounts/{bob}"),
+            "/v1/blocks/latest".to_owned(),
+            "/v1/validators".to_owned(),
+            "/v1/carbon/summary".to_owned(),
+        ];
+
+        // From one prefix, most reads are refused. From ten, the gateway works on them.
+        let mut ratios = Vec::new();
+        for prefixes in [1, READERS] {
+            let mut quiet = Vec::new();
+            let mut flooded = Vec::new();
+            let mut statuses = Vec::new();
+            for _ in 0..ROUNDS {
+                quiet.extend(pay(&wallet, bob));
+                let is_over = AtomicBool::new(false);
+                thread::scope(|scope| {
+                    let start = |number| {
+                        let visitor = Visitor::from_prefix(&url, number % prefixes);
+                        scope.spawn(|| read(visitor, &targets, &is_over))
+                    };
+                    let readers = Vec::from_iter((0..READERS).map(start));
+                    pause(WARM_UP);
+                    flooded.extend(pay(&wallet, bob));
+                    is_over.store(true, Ordering::Relaxed);
+                    statuses.extend(readers.into_iter().flat_map(|it| it.join().unwrap()));
+                });
+            }
+
+            let count = |wanted| statuses.iter().filter(|it| **it == wanted).count();
+            assert_eq!(count(200) + count(429), statuses.len());
+            assert!(prefixes > 1 || count(429) > 0);
+            let quiet = median(quiet);
+            let flooded = median(flooded);
+            eprintln!(
+                "{prefixes} prefixes: a payment takes {quiet:.1?} alone, and {flooded:.1?} beside \
+                 {} answered and {} refused reads",
+                count(200),
+                count(429)
+            );
+            ratios.push(flooded.div_duration_f64(quiet));
+        }
+        assert!(ratios.iter().all(|ratio| *ratio <= 1.2), "{ratios:.2?}");
+    }
+
+    /// Returns the time that each payment took to become final.
+    fn pay(wallet: &Wallet, to: AccountId) -> [Duration; PAYMENTS_PER_PHASE] {
+        [(); PAYMENTS_PER_PHASE].map(|()| {
+            let transfer = Transfer {
+                to,
+                amount: Uftns(1),
+                memo: String::new(),
+            };
+            let began = Stopwatch::start();
+            wallet
+                .execute(Operation::Transfer(transfer), OUTCOME_TIMEOUT)
+                .unwrap();
+            began.elapsed()
+        })
+    }
+
+    /// Reads at the rate of one prefix's limit until `is_over`, and returns the statuses.
+    fn read(mut visitor: Visitor, targets: &[String], is_over: &AtomicBool) -> Vec<u16> {
+        let rate = u32::try_from(PUBLIC_READS.of_prefix.requests_per_s).unwrap();
+        let began = Stopwatch::start();
+        let mut statuses = Vec::new();
+        for (sent, target) in (1..).zip(targets.iter().cycle()) {
+            if is_over.load(Ordering::Relaxed) || began.elapsed() > FLOOD_MAX {
+                break;
+            }
+            statuses.push(visitor.get(target).status);
+            pause((Duration::from_secs(sent) / rate).saturating_sub(began.elapsed()));
+        }
+        statuses
+    }
+
+    fn median(mut times: Vec<Duration>) -> Duration {
+        times.sort_unstable();
+        times[times.len() / 2]
+    }
+}
