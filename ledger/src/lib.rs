@@ -168,4 +168,5 @@ pub mod tables;
 pub mod transaction;
 pub mod types;
 pub mod validator_set_change;
+pub mod witness;
 mod working;

@@ -10,6 +10,7 @@ use crate::finality_proof::{FinalityProof, FinalityProofError};
 use crate::genesis::Genesis;
 use crate::merkle::{ListProof, ListTree};
 use crate::outcome::{Outcome, outcome_leaves};
+use crate::signing::ChainContext;
 use crate::transaction::SignedTransaction;
 use crate::types::TxId;
 
@@ -88,11 +89,16 @@ impl Receipt {
     /// Verifies the receipt against the genesis.
     pub fn verify(&self, genesis: &Genesis) -> Result<(), ReceiptError> {
         self.finality.verify(genesis)?;
+        self.verify_inclusion(&genesis.context())
+    }
+
+    /// Like [`Self::verify`], for a caller that has checked that the block is final.
+    pub fn verify_inclusion(&self, context: &ChainContext) -> Result<(), ReceiptError> {
         let FinalityProof {
             header, commitment, ..
         } = &self.finality;
 
-        if self.transaction.tx.context() != genesis.context() {
+        if self.transaction.tx.context() != *context {
             return Err(ReceiptError::WrongChain);
         }
         if self.transaction_proof.root_from(&self.transaction.leaf()) != Some(header.tx_root) {

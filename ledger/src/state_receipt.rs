@@ -14,6 +14,7 @@ use crate::smt;
 use crate::smt::{ProofError, StateProof};
 use crate::state::{StateError, StateRead, decode_record, keyspace};
 use crate::types::AccountId;
+use crate::witness::MAX_WITNESS_RECORDS;
 
 /// Maximum length of a requested key, in bytes. No record has a longer key.
 pub const MAX_KEY_BYTES: usize = 512;
@@ -66,7 +67,7 @@ pub enum StateReceiptError {
     NoOperators,
 }
 
-/// The reason a state receipt cannot be built.
+/// The reason a state receipt or a witness cannot be built.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProveError {
     /// The state root does not cover this key.
@@ -81,6 +82,9 @@ pub enum ProveError {
          certified it"
     )]
     NotCertified,
+    /// A query reads more records than a witness may have.
+    #[error("the answer rests on more than {MAX_WITNESS_RECORDS} records; ask for fewer rows")]
+    TooManyRecords,
     /// The state cannot be read.
     #[error(transparent)]
     State(#[from] StateError),
@@ -166,10 +170,10 @@ impl StateReceipt {
 }
 
 /// Serialises an optional value as hexadecimal text or `null`.
-mod value_hex {
+pub(crate) mod value_hex {
     use serde::{Deserialize, Deserializer, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(
+    pub(crate) fn serialize<S: Serializer>(
         value: &Option<Vec<u8>>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
@@ -179,7 +183,7 @@ mod value_hex {
         }
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Option<Vec<u8>>, D::Error> {
         let text = Option::<String>::deserialize(deserializer)?;

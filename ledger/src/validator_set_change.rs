@@ -8,6 +8,7 @@ use crate::codec::encode;
 use crate::finality::{Certificate, Header, ValidatorSet};
 use crate::keys::PublicKey;
 use crate::member_recovery::MemberRecovery;
+use crate::operators::Operators;
 use crate::operators_proof::OperatorsProof;
 use crate::query;
 use crate::signing::{ChainContext, Domain, KeyedSignature, signing_hash};
@@ -222,14 +223,14 @@ impl SignedRestartTerms {
     /// reached the base block, enough of its current operators must have signed. Otherwise former
     /// operators could restart from a block at which they still held office.
     pub fn applies_to(&self, state: &dyn StateRead) -> Result<bool, StateError> {
-        if query::tip(state)?.height < self.terms.base.height {
-            return Ok(true);
-        }
-        let current = query::operators(state)?;
-        Ok(
-            current.count_valid(&self.terms.signing_hash(), &self.signatures)
-                >= usize::from(current.threshold),
-        )
+        Ok(self.applies_after(query::tip(state)?.height, &query::operators(state)?))
+    }
+
+    /// Like [`Self::applies_to`], for a light client that knows the `operators` after block `height`.
+    pub fn applies_after(&self, height: Height, operators: &Operators) -> bool {
+        height < self.terms.base.height
+            || operators.count_valid(&self.terms.signing_hash(), &self.signatures)
+                >= usize::from(operators.threshold)
     }
 }
 

@@ -66,13 +66,20 @@ pub fn tally(state: State<'_>, proposal: &Proposal, max_records: usize) -> Answe
     Ok((count.tally, is_complete))
 }
 
-/// Returns up to `limit` votes on a proposal, ordered by account id.
+/// Returns up to `limit` votes on a proposal by accounts above `after`, ordered by account id.
 pub fn votes(
     state: State<'_>,
     id: ProposalId,
+    after: Option<AccountId>,
     limit: usize,
 ) -> Answer<Vec<(AccountId, VoteRecord)>> {
-    owned(state, &VoteRecord::keys_of(id), &[], limit)
+    let from = after.map(|voter| [VoteRecord::key(id, &voter), vec![0]].concat());
+    owned(
+        state,
+        &VoteRecord::keys_of(id),
+        &from.unwrap_or_default(),
+        limit,
+    )
 }
 
 /// Returns an account's own power on a proposal, without bonus: uFTNS on a public network, and 0 or

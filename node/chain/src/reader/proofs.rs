@@ -9,11 +9,12 @@ use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::query;
 use mesh30k_ledger::receipt::Receipt;
-use mesh30k_ledger::state::{ChangeSet, StateError};
+use mesh30k_ledger::state::{ChangeSet, StateError, StateRead};
 use mesh30k_ledger::state_receipt::{ProveError, StateReceipt};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Epoch, Height, Round, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, needed_for_certificate};
+use mesh30k_ledger::witness::Witness;
 
 use super::LedgerReader;
 use crate::wire::SET_CHANGES_PER_RESPONSE;
@@ -96,6 +97,35 @@ impl LedgerReader {
             .map_err(storage_error)?
             .ok_or(StateProofError::NoCertificate(height))?;
         Ok(StateReceipt::build(store, key, self.finality_of(&stored)?)?)
+    }
+
+    /// Runs `query` at the last final block, and proves the records that it has read. Commits wait
+    /// until it returns.
+    pub fn witness(
+        &self,
+        query: impl FnOnce(&dyn StateRead) -> Result<(), StateError>,
+    ) -> Result<Witness, StateProofError> {
+        let store = self.store();
+        let _reading = store.reading();
+        let height = query::tip(store)?.height;
+        let stored = store
+            .block(height)
+            .map_err(storage_error)?
+            .ok_or(StateProofError::NoCertificate(height))?;
+        let header = stored.block.header;
+        Ok(Witness::build(
+            store,
+            header,
+            stored.commitment,
+            stored.certificate,
+            query,
+        )?)
+    }
+
+    /// Returns the proof that a block is final, unless this node lacks the block.
+    pub fn finality(&self, height: Height) -> Result<Option<FinalityProof>, StateError> {
+        let stored = self.store().block(height).map_err(storage_error)?;
+        stored.map(|it| self.finality_of(&it)).transpose()
     }
 
     /// Returns a proof of the validator-set changes since `after`, limited to what fits in one
