@@ -4,8 +4,11 @@ use std::fmt;
 
 use mesh30k_ledger::features::freeze::Freezer;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::operators::Operators;
+use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Scope, TimeMs, TxId};
+use mesh30k_membership_core::freeze::orders::closes_at;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +26,10 @@ pub struct FreezeRow {
     /// True once the freeze is recorded in a final block. A node applies a freeze before that, as
     /// soon as it receives it.
     pub recorded: bool,
+    /// True if the command expired before a block recorded it. The freeze then applies only on the
+    /// nodes that received it in time. To record it, the operators repeat the command.
+    #[serde(default)]
+    pub unrecordable: bool,
 }
 
 impl FreezeRow {
@@ -65,6 +72,25 @@ pub struct FreezeOrderRow {
 }
 
 impl FreezeOrderRow {
+    /// Describes an order whose signatures are verified. Returns `None` for another operation.
+    pub fn of(order: &SignedTransaction, operators: &Operators) -> Option<Self> {
+        let (scope, reason, until) = match &order.tx.op {
+            Operation::Freeze(freeze) => (freeze.scope, &freeze.reason, Some(freeze.until)),
+            Operation::Thaw(thaw) => (thaw.scope, &thaw.reason, None),
+            _ => return None,
+        };
+        Some(Self {
+            id: order.id(),
+            scope,
+            reason: reason.clone(),
+            until,
+            closes: closes_at(&order.tx),
+            signed_by: order.signatures.iter().map(|keyed| keyed.key).collect(),
+            missing: usize::from(operators.threshold).saturating_sub(order.signatures.len()),
+            hex: hex::encode(order.to_bytes()),
+        })
+    }
+
     /// Returns the name of the CLI command that signs the order.
     pub const fn command(&self) -> &'static str {
         match self.until {

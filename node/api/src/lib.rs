@@ -33,6 +33,7 @@ pub mod environments;
 pub mod escrows;
 pub mod event_log;
 pub mod events;
+pub mod explorer;
 pub mod feeds;
 pub mod freezes;
 pub mod harness;
@@ -76,6 +77,7 @@ pub mod trends;
 pub mod tuning;
 pub mod validators;
 pub mod verdict;
+pub mod views;
 pub mod wait;
 pub mod work;
 

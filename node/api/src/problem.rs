@@ -21,6 +21,34 @@ pub struct Problem {
     pub failure_code: Option<FailureCode>,
 }
 
+impl Problem {
+    /// Returns a 404 that a client has found by itself.
+    pub fn not_found(detail: String) -> Self {
+        Self::new(NOT_FOUND, "Not found", 404, detail)
+    }
+
+    /// Returns a 400 that a client has found by itself.
+    pub fn bad_request(detail: String) -> Self {
+        Self::new(BAD_REQUEST, "Bad request", 400, detail)
+    }
+
+    fn new(kind: &str, title: &str, status: u16, detail: String) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            title: title.to_owned(),
+            status,
+            detail,
+            failure_code: None,
+        }
+    }
+}
+
+/// Problem type: a parameter or the body is invalid.
+pub const BAD_REQUEST: &str = "/problems/bad-request";
+
+/// Problem type: the path or the resource does not exist.
+pub const NOT_FOUND: &str = "/problems/not-found";
+
 /// The `Server` header of this version's responses.
 pub const SERVER: &str = concat!("mesh30k/", env!("CARGO_PKG_VERSION"));
 

@@ -96,6 +96,16 @@ pub struct ProposalQuery {
     pub voters: Option<String>,
 }
 
+/// Query of `GET /v1/proposals/{id}/votes`. The rows are sorted by account.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct VotesQuery {
+    /// Lists only the votes of later accounts. Pass the last account of the previous page.
+    pub after: Option<AccountId>,
+    /// Maximum number of rows: 1 to 20,000, and at most 200 on a gateway. By default the maximum.
+    pub limit: Option<usize>,
+}
+
 /// Response of `GET /v1/proposals`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct ProposalPage {

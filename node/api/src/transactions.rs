@@ -2,6 +2,7 @@
 
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::types::{Hash, Height, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,40 @@ pub struct TransactionRow {
     /// Ids of the objects that the transaction created, such as an escrow, a proposal or a node.
     #[serde(default)]
     pub created: Vec<String>,
+}
+
+impl TransactionRow {
+    /// Returns the row of a transaction that has no final result.
+    pub fn pending(id: Hash, status: &str) -> Self {
+        Self {
+            id,
+            status: status.to_owned(),
+            height: None,
+            outcome: None,
+            rejection_code: None,
+            succeeded: None,
+            fee_uftns: None,
+            created: Vec::new(),
+        }
+    }
+
+    /// Returns the row of a transaction in the final block `height`.
+    pub fn of_outcome(id: Hash, height: Height, outcome: &Outcome) -> Self {
+        let created = match outcome {
+            Outcome::Executed { effect, .. } => effect.created(),
+            Outcome::Rejected { .. } => Vec::new(),
+        };
+        Self {
+            id,
+            status: "final".to_owned(),
+            height: Some(height),
+            outcome: Some(outcome.to_string()),
+            rejection_code: outcome.rejection().map(|it| it.code().to_owned()),
+            succeeded: Some(outcome.is_executed()),
+            fee_uftns: Some(outcome.fee()),
+            created,
+        }
+    }
 }
 
 /// Request body of `POST /v1/transactions/simulate`.

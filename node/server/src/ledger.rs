@@ -9,18 +9,19 @@ pub(crate) mod feeds;
 pub(crate) mod proofs;
 pub(crate) mod reserve;
 pub(crate) mod rewards;
-mod rows;
+pub(crate) mod rows;
 pub(crate) mod safety;
 pub(crate) mod signer;
 pub(crate) mod stakes;
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use mesh30k_api::accounts::{
     AccountFunds, AccountRow, HISTORY_LIMIT_MAX, HistoryPage, HistoryQuery, KeysAnswer, OpenTabs,
 };
 use mesh30k_api::blocks::{BlockName, BlockRow};
 use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, RefusedRow, TransactionRow};
+use mesh30k_api::views::{ViewError, accounts};
 use mesh30k_api::wait::Wait;
 use mesh30k_chain::{
     EvidenceRow, HistoryCursor, LedgerHandle, MempoolError, SubmitError, TxStatus,
@@ -31,7 +32,7 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::query;
 use mesh30k_ledger::receipt::Receipt;
-use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
+use mesh30k_ledger::state::StateRead;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Hash, Height, TxId, Uftns};
 use mesh30k_membership::mesh::FreezeError;
@@ -40,6 +41,7 @@ use mesh30k_tasks::gate;
 use self::rows::{final_row, history_row, transaction_row};
 use super::routes::Submitted;
 use super::state::{ApiState, Member};
+use crate::gateway::ViaGateway;
 use crate::http::extract::{Body, Params, Segment, unhex};
 use crate::http::problem::{ApiError, sentence};
 use crate::http::shares::Share;
@@ -49,7 +51,7 @@ const HISTORY_ROWS: usize = 20;
 /// Maximum number of records of each kind that a search for an account's funds reads.
 const FUNDS_RECORDS_MAX: usize = 50_000;
 /// Where to get a pruned block.
-const ASK_ARCHIVE: &str = "ask an archive node, if the network has one";
+pub(super) const ASK_ARCHIVE: &str = "ask an archive node, if the network has one";
 
 pub(super) async fn genesis(State(state): State<ApiState>) -> Json<Genesis> {
     Json(state.ledger().reader().genesis().clone())
@@ -239,42 +241,20 @@ pub(super) async fn account(
 }
 
 pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow, ApiError> {
-    let read = state.ledger().reader().read(|state| {
-        Ok::<_, mesh30k_ledger::state::StateError>((
-            query::account(state, id)?,
-            query::grant(state, id)?,
-            query::tip(state)?,
-        ))
-    });
-    let (account, grant_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
+    let mut row = view(state, |state| accounts::account(state, id))?;
 
     // The nonce of a scope's account counts its freeze commands, including those that the ledger
     // has not recorded yet.
-    let (account, pending_nonce) = if let Some(scope) = id.scope() {
+    row.pending_nonce = if let Some(scope) = id.scope() {
         let nonce = state.member()?.mesh.freezes().pending_nonce(scope);
         let nonce = nonce.map_err(|error| ApiError::internal(&error))?;
-        let account = account.unwrap_or_default();
         // The node's view of the freezes lags slightly behind the ledger, so take the higher nonce.
-        let nonce = nonce.max(account.nonce);
-        (account, nonce)
+        nonce.max(row.next_nonce)
     } else {
-        let account = account.ok_or_else(|| no_account(id, tip.height))?;
-        let nonce = state
-            .ledger()
-            .transactions()
-            .pending_nonce(id, account.nonce);
-        (account, nonce)
+        let transactions = state.ledger().transactions();
+        transactions.pending_nonce(id, row.next_nonce)
     };
-
-    Ok(AccountRow {
-        account: *id,
-        balance_uftns: account.balance,
-        grant_uftns,
-        staked_uftns: account.stake,
-        next_nonce: account.nonce,
-        pending_nonce,
-        height: tip.height,
-    })
+    Ok(row)
 }
 
 /// Returns an account's signing policy.
@@ -282,33 +262,12 @@ pub(super) async fn keys(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<KeysAnswer>, ApiError> {
-    let read = state.ledger().reader().read(|state| {
-        let tip = query::tip(state)?;
-        let account = query::account(state, &id)?;
-        Ok::<_, mesh30k_ledger::state::StateError>((
-            tip.height,
-            account,
-            query::operators(state)?.keys,
-        ))
-    });
-    let (height, account, operators) = read.map_err(|error| ApiError::internal(&error))?;
-    let account = account.ok_or_else(|| no_account(&id, height))?;
-    Ok(Json(KeysAnswer {
-        account: id,
-        policy: account.policy,
-        operators,
-        height,
-    }))
-}
-
-fn no_account(id: &AccountId, height: Height) -> ApiError {
-    ApiError::not_found(format!(
-        "account {id} does not exist at block {height}; {HOW_TO_GET_FUNDS}"
-    ))
+    view(&state, |state| accounts::keys(state, &id)).map(Json)
 }
 
 pub(super) async fn funds(
     State(state): State<ApiState>,
+    gateway: Option<Extension<ViaGateway>>,
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<AccountFunds>, ApiError> {
     let store = state.ledger().reader().store().clone();
@@ -317,6 +276,11 @@ pub(super) async fn funds(
     let on_ledger = blocking(move || query::funds(&store, &id, FUNDS_RECORDS_MAX)).await?;
     let on_ledger = on_ledger.map_err(|error| ApiError::internal(&error))?;
 
+    // Tabs are known only to the node, and say for whom it works.
+    if gateway.is_some() {
+        let tabs = None;
+        return Ok(Json(AccountFunds { on_ledger, tabs }));
+    }
     let tabs = blocking(move || state.member().ok().map(|member| open_tabs(member, id))).await?;
     Ok(Json(AccountFunds { on_ledger, tabs }))
 }
@@ -418,27 +382,12 @@ pub(super) async fn block(
     Segment(name): Segment<BlockName>,
 ) -> Result<Json<BlockRow>, ApiError> {
     let ledger = state.ledger().clone();
-    let tip = ledger.reader().tip().height;
-    let height = match name {
-        BlockName::Latest => tip,
-        BlockName::At(height) => height,
-    };
+    let height = height_of(&ledger, name);
 
     let stored = blocking(move || ledger.reader().store().block(height))
         .await?
         .map_err(|error| ApiError::internal(&error))?;
-    let missing = || {
-        ApiError::not_found(match pruned_below(state.ledger()) {
-            Some(below) if (Height(1)..below).contains(&height) => {
-                format!(
-                    "block {height} was pruned on this node, which prunes the blocks below \
-                     {below}; {ASK_ARCHIVE}"
-                )
-            }
-            _ => format!("this node has no final block {height}; its latest is {tip}"),
-        })
-    };
-    let stored = stored.ok_or_else(missing)?;
+    let stored = stored.ok_or_else(|| no_block(state.ledger(), height))?;
 
     let header = stored.block.header;
     let transactions: Vec<Hash> = stored
@@ -464,6 +413,24 @@ pub(super) async fn block(
     }))
 }
 
+fn height_of(ledger: &LedgerHandle, name: BlockName) -> Height {
+    match name {
+        BlockName::Latest => ledger.reader().tip().height,
+        BlockName::At(height) => height,
+    }
+}
+
+fn no_block(ledger: &LedgerHandle, height: Height) -> ApiError {
+    let tip = ledger.reader().tip().height;
+    ApiError::not_found(match pruned_below(ledger) {
+        Some(below) if (Height(1)..below).contains(&height) => format!(
+            "block {height} was pruned on this node, which prunes the blocks below {below}; \
+             {ASK_ARCHIVE}"
+        ),
+        _ => format!("this node has no final block {height}; its latest is {tip}"),
+    })
+}
+
 /// Returns the height below which this node has pruned blocks, or `None` if pruning has not
 /// started.
 fn pruned_below(ledger: &LedgerHandle) -> Option<Height> {
@@ -473,6 +440,26 @@ fn pruned_below(ledger: &LedgerHandle) -> Option<Height> {
         .pruned_below()
         .ok()
         .filter(|below| *below > Height(1))
+}
+
+/// Runs a view on the state after the last final block.
+pub(crate) fn view<T, E: Into<ViewError>>(
+    state: &ApiState,
+    view: impl FnOnce(&dyn StateRead) -> Result<T, E>,
+) -> Result<T, ApiError> {
+    let answer = state.ledger().reader().read(view);
+    answer.map_err(|error| ApiError::from(error.into()))
+}
+
+impl From<ViewError> for ApiError {
+    fn from(error: ViewError) -> Self {
+        match error {
+            ViewError::NotFound(detail) => Self::not_found(detail),
+            ViewError::Invalid(detail) => Self::bad_request(detail),
+            ViewError::TooLarge(detail) => Self::too_large(detail),
+            ViewError::State(error) => Self::internal(&error),
+        }
+    }
 }
 
 /// Runs an expensive read on the blocking thread pool, once the [`gate`] admits it. The read holds

@@ -32,11 +32,14 @@ mod lookup;
 use mesh30k_agents_core::{LeaseId, Tool};
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::features::policy::Denial;
+use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::state_receipt::StateReceipt;
-use mesh30k_ledger::types::{AccountId, EscrowId, Hash, ProposalId, Scope, TxId};
+use mesh30k_ledger::types::{AccountId, EscrowId, Hash, NodeId, ProposalId, Scope, TxId};
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+use mesh30k_ledger::witness::Witness;
 use mesh30k_plans_core::api as plans;
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_types::agent_name::AgentName;
@@ -51,11 +54,11 @@ pub use self::lookup::{is_carried_via, via_target};
 use crate::wait::Wait;
 use crate::{
     accounts, agents, ask, blobs, blocks, calls, carbon, conflicts, conversations, data_sets,
-    delegations, diagnosis, earnings, environments, escrows, event_log, events, feeds, freezes,
+    delegations, diagnosis, earnings, environments, escrows, event_log, events, explorer, feeds, freezes,
     harness, heal, health, jobs, live, market, members, mesh, model_list, models, nodes,
     parameters, pool, proposals, report, reserve, resources, reviews, rewards, roles, runs, scores,
     search, stakes, start_barrier, status, subscribers, tasks, tokens, transactions, trends,
-    tuning, validators, work,
+    tuning, validators, views, work,
 };
 
 routes! {
@@ -70,9 +73,9 @@ routes! {
     /// Get the node's status
     STATUS: GET "/v1/status", ReadMesh => status::Status;
     /// Get this OpenAPI description
-    OPENAPI: GET "/v1/openapi.json", ReadMesh => Value;
+    OPENAPI: GET "/v1/openapi.json", ReadLedger => Value;
     /// Explain a problem type
-    PROBLEM: GET "/problems/{name}", ReadMesh, at Text => Raw;
+    PROBLEM: GET "/problems/{name}", ReadLedger, at Text => Raw;
     /// Get the history of key metrics
     TRENDS: GET "/v1/trends", ReadMesh, query trends::TrendParams => trends::Trends;
     /// Stream live updates
@@ -479,9 +482,9 @@ routes! {
     COMMAND_BREAKER: POST "/v1/breakers", Administer,
         with transactions::HexBody => health::HealthReport;
     /// List state changes and their reasons, newest first
-    EVENT_LOG: GET "/v1/event-log", ReadMesh => Vec<event_log::Change>;
+    EVENT_LOG: GET "/v1/event-log", ReadLedger => Vec<event_log::Change>;
     /// Wait for the next state changes
-    EVENT_LOG_NEXT: GET "/v1/event-log/next", ReadMesh,
+    EVENT_LOG_NEXT: GET "/v1/event-log/next", ReadLedger,
         query event_log::NextChanges => event_log::EventLogPage;
     /// Preview the repairs for a part of the mesh (dry run)
     PREVIEW_HEAL: GET "/v1/heal/{scope}", ReadMesh, at Scope => heal::HealReport;
@@ -501,50 +504,71 @@ routes! {
 
     // The ledger
 
+    /// Get the chain's identity, newest block and health
+    CHAIN: GET "/v1/chain", ReadLedger => explorer::ChainRow;
+    /// Find the accounts, transactions, blocks, proposals and nodes that a text names
+    SEARCH: GET "/v1/search", ReadLedger, query explorer::SearchQuery => Vec<explorer::SearchHit>;
     /// Get the genesis
-    GENESIS: GET "/v1/genesis", ReadMesh => Genesis;
+    GENESIS: GET "/v1/genesis", ReadLedger => Genesis;
     /// Submit a signed transaction
-    SUBMIT_TRANSACTION: POST "/v1/transactions", Operate,
+    SUBMIT_TRANSACTION: POST "/v1/transactions", Transact,
         query Wait, with transactions::HexBody => transactions::TransactionRow;
     /// Submit a batch of independent transactions
     SUBMIT_TRANSACTIONS: POST "/v1/transactions/batch", Administer,
         query Wait, with transactions::BatchBody => transactions::BatchAnswer;
     /// Simulate an unsigned transaction (dry run)
-    SIMULATE_TRANSACTION: POST "/v1/transactions/simulate", Operate,
+    SIMULATE_TRANSACTION: POST "/v1/transactions/simulate", Transact,
         with transactions::DryRunBody => transactions::DryRunRow;
     /// Get a transaction's status and result
-    TRANSACTION: GET "/v1/transactions/{id}", ReadMesh,
+    TRANSACTION: GET "/v1/transactions/{id}", ReadLedger,
         at TxId, query Wait => transactions::TransactionRow;
+    /// Get what a final transaction says, and the time of its block
+    TRANSACTION_CONTENT: GET "/v1/transactions/{id}/content", ReadLedger,
+        at TxId => explorer::TransactionContent;
     /// Get an account
-    ACCOUNT: GET "/v1/accounts/{id}", ReadMesh, at AccountId => accounts::AccountRow;
+    ACCOUNT: GET "/v1/accounts/{id}", ReadLedger, at AccountId => accounts::AccountRow;
     /// Get an account's locked and pending funds, and its open tabs
-    ACCOUNT_FUNDS: GET "/v1/accounts/{id}/funds", ReadMesh, at AccountId => accounts::AccountFunds;
+    ACCOUNT_FUNDS: GET "/v1/accounts/{id}/funds", ReadLedger, at AccountId => accounts::AccountFunds;
     /// List an account's transactions and movements of money
-    ACCOUNT_HISTORY: GET "/v1/accounts/{id}/history", ReadMesh,
+    ACCOUNT_HISTORY: GET "/v1/accounts/{id}/history", ReadLedger,
         at AccountId, query accounts::HistoryQuery => accounts::HistoryPage;
     /// Get an account's signing policy
-    ACCOUNT_KEYS: GET "/v1/accounts/{id}/keys", ReadMesh, at AccountId => accounts::KeysAnswer;
+    ACCOUNT_KEYS: GET "/v1/accounts/{id}/keys", ReadLedger, at AccountId => accounts::KeysAnswer;
     /// Get an account's dividends
-    ACCOUNT_REWARDS: GET "/v1/accounts/{id}/rewards", ReadMesh,
+    ACCOUNT_REWARDS: GET "/v1/accounts/{id}/rewards", ReadLedger,
         at AccountId => rewards::RewardsAnswer;
     /// Get a transaction's finality proof
-    RECEIPT: GET "/v1/receipts/{id}", ReadMesh, at TxId => Receipt;
+    RECEIPT: GET "/v1/receipts/{id}", ReadLedger, at TxId => Receipt;
     /// Prove an account's state or absence
-    ACCOUNT_PROOF: GET "/v1/proofs/accounts/{id}", ReadMesh, at AccountId => StateReceipt;
+    ACCOUNT_PROOF: GET "/v1/proofs/accounts/{id}", ReadLedger, at AccountId => StateReceipt;
     /// Prove the value of a state key, given in hexadecimal
-    KEY_PROOF: GET "/v1/proofs/keys/{key}", ReadMesh, at Text => StateReceipt;
+    KEY_PROOF: GET "/v1/proofs/keys/{key}", ReadLedger, at Text => StateReceipt;
+    /// Prove that a block is final
+    BLOCK_PROOF: GET "/v1/proofs/blocks/{height}", ReadLedger,
+        at blocks::BlockName => FinalityProof;
+    /// Prove all records from which a client can compute an answer itself
+    WITNESS: POST "/v1/proofs/answers", ReadLedger, with views::Question => Witness;
+    /// List the changes of the validator set, oldest first, with their proofs
+    VALIDATOR_CHANGES: GET "/v1/proofs/validators", ReadLedger,
+        query views::ChangesQuery => Vec<ValidatorSetChange>;
+    /// List final blocks, newest first
+    BLOCKS: GET "/v1/blocks", ReadLedger, query explorer::BlocksQuery => explorer::BlockPage;
     /// Get a final block
-    BLOCK: GET "/v1/blocks/{height}", ReadMesh, at blocks::BlockName => blocks::BlockRow;
+    BLOCK: GET "/v1/blocks/{height}", ReadLedger, at blocks::BlockName => blocks::BlockRow;
+    /// List registered nodes with their names and records
+    NODES: GET "/v1/nodes", ReadLedger, query explorer::NodesQuery => explorer::NodePage;
+    /// Get a registered node with its name and record
+    NODE: GET "/v1/nodes/{id}", ReadLedger, at NodeId => explorer::NodeEntry;
     /// List evidence against validators
-    EVIDENCE: GET "/v1/evidence", ReadMesh => Vec<EvidenceRow>;
+    EVIDENCE: GET "/v1/evidence", ReadLedger => Vec<EvidenceRow>;
     /// List accounts that have bonded stake
-    STAKES: GET "/v1/stakes", ReadMesh, query stakes::AccountPage => Vec<stakes::StakeRow>;
+    STAKES: GET "/v1/stakes", ReadLedger, query stakes::AccountPage => Vec<stakes::StakeRow>;
     /// Get an account's stake
-    STAKE: GET "/v1/stakes/{owner}", ReadMesh, at stakes::Owner => stakes::StakeAnswer;
+    STAKE: GET "/v1/stakes/{owner}", ReadLedger, at stakes::Owner => stakes::StakeAnswer;
     /// Get an escrow
-    ESCROW: GET "/v1/escrows/{id}", ReadMesh, at EscrowId => escrows::EscrowAnswer;
+    ESCROW: GET "/v1/escrows/{id}", ReadLedger, at EscrowId => escrows::EscrowAnswer;
     /// List awards for contributions
-    AWARDS: GET "/v1/awards", ReadMesh, query rewards::AwardCursor => rewards::AwardsPage;
+    AWARDS: GET "/v1/awards", ReadLedger, query rewards::AwardCursor => rewards::AwardsPage;
     /// Get the amount to reserve in addition to a part's price
     RESERVE: GET "/v1/reserve", ReadMesh, query reserve::ReserveParams => reserve::ReserveAnswer;
     /// Search the market's listings
@@ -559,63 +583,63 @@ routes! {
     DOWNLOAD_LISTING: POST "/v1/listings/{id}/download", Administer,
         at Hash, with market::Download => blobs::BlobRow;
     /// Get energy and carbon totals over a block range
-    CARBON_REPORT: GET "/v1/carbon/report", ReadMesh, query carbon::PageQuery => carbon::CarbonPage;
+    CARBON_REPORT: GET "/v1/carbon/report", ReadLedger, query carbon::PageQuery => carbon::CarbonPage;
     /// Get the effective carbon intensities
-    CARBON_INTENSITY: GET "/v1/carbon/intensity", ReadMesh,
+    CARBON_INTENSITY: GET "/v1/carbon/intensity", ReadLedger,
         query feeds::ZoneFilter => feeds::IntensityAnswer;
     /// List carbon credits
-    CARBON_CREDITS: GET "/v1/carbon/credits", ReadMesh => carbon::CreditsAnswer;
+    CARBON_CREDITS: GET "/v1/carbon/credits", ReadLedger => carbon::CreditsAnswer;
     /// Get a period's emissions and payments, and account balances
-    CARBON_SUMMARY: GET "/v1/carbon/summary", ReadMesh,
+    CARBON_SUMMARY: GET "/v1/carbon/summary", ReadLedger,
         query carbon::SummaryQuery => carbon::CarbonSummary;
     /// Get an account's declarations and carbon credits
-    CARBON_ACCOUNT: GET "/v1/carbon/accounts/{account}", ReadMesh,
+    CARBON_ACCOUNT: GET "/v1/carbon/accounts/{account}", ReadLedger,
         at AccountId => carbon::CarbonAccount;
     /// List the declarations that wait for the reviewers
-    DECLARATIONS: GET "/v1/carbon/declarations", ReadMesh => Vec<carbon::DeclarationRow>;
+    DECLARATIONS: GET "/v1/carbon/declarations", ReadLedger => Vec<carbon::DeclarationRow>;
     /// List emergencies and their signals
-    EMERGENCIES: GET "/v1/carbon/emergencies", ReadMesh => Vec<feeds::EmergencyRow>;
+    EMERGENCIES: GET "/v1/carbon/emergencies", ReadLedger => Vec<feeds::EmergencyRow>;
 
     // Governance
 
     /// List proposals and their tallies
-    PROPOSALS: GET "/v1/proposals", ReadMesh,
+    PROPOSALS: GET "/v1/proposals", ReadLedger,
         query proposals::ProposalsQuery => proposals::ProposalPage;
     /// Show what a proposal would change if executed now
-    SIMULATE_PROPOSAL: POST "/v1/proposals/simulate", Operate,
+    SIMULATE_PROPOSAL: POST "/v1/proposals/simulate", Transact,
         with proposals::SimulateProposal => proposals::ProposalSimulation;
     /// Get a proposal
-    PROPOSAL: GET "/v1/proposals/{id}", ReadMesh,
+    PROPOSAL: GET "/v1/proposals/{id}", ReadLedger,
         at ProposalId, query proposals::ProposalQuery => proposals::ProposalDetail;
     /// List the votes on a proposal
-    PROPOSAL_VOTES: GET "/v1/proposals/{id}/votes", ReadMesh,
-        at ProposalId => Vec<proposals::BallotRow>;
+    PROPOSAL_VOTES: GET "/v1/proposals/{id}/votes", ReadLedger,
+        at ProposalId, query proposals::VotesQuery => Vec<proposals::BallotRow>;
     /// List an account's delegates and delegators
-    DELEGATIONS: GET "/v1/delegations/{account}", ReadMesh,
+    DELEGATIONS: GET "/v1/delegations/{account}", ReadLedger,
         at AccountId => delegations::Delegations;
     /// List the current parameters
-    PARAMETERS: GET "/v1/parameters", ReadMesh => Vec<parameters::ParameterRow>;
+    PARAMETERS: GET "/v1/parameters", ReadLedger => Vec<parameters::ParameterRow>;
     /// Get the limits that no vote can change
-    CONSTITUTION: GET "/v1/constitution", ReadMesh => parameters::ConstitutionAnswer;
+    CONSTITUTION: GET "/v1/constitution", ReadLedger => parameters::ConstitutionAnswer;
     /// List active freezes
-    FREEZES: GET "/v1/freezes", ReadMesh => Vec<freezes::FreezeRow>;
+    FREEZES: GET "/v1/freezes", ReadLedger => Vec<freezes::FreezeRow>;
     /// List the freezes and thaws that are collecting signatures
-    FREEZE_ORDERS: GET "/v1/freezes/orders", ReadMesh => freezes::FreezeOrders;
+    FREEZE_ORDERS: GET "/v1/freezes/orders", ReadLedger => freezes::FreezeOrders;
     /// Open or sign an order, with a transaction that has one operator's signature
-    SIGN_FREEZE_ORDER: POST "/v1/freezes/orders", Operate,
+    SIGN_FREEZE_ORDER: POST "/v1/freezes/orders", Transact,
         with transactions::HexBody => freezes::FreezeOrderRow;
     /// List the denied modules, agents and skills
-    POLICY: GET "/v1/policy", ReadMesh => Vec<Denial>;
+    POLICY: GET "/v1/policy", ReadLedger => Vec<Denial>;
     /// List role holders
-    ROLES: GET "/v1/roles", ReadMesh => Vec<roles::RoleHolderRow>;
+    ROLES: GET "/v1/roles", ReadLedger => Vec<roles::RoleHolderRow>;
     /// Get the current operator keys
-    OPERATORS: GET "/v1/operators", ReadMesh => Operators;
+    OPERATORS: GET "/v1/operators", ReadLedger => Operators;
     /// List validators
-    VALIDATORS: GET "/v1/validators", ReadMesh => validators::ValidatorsAnswer;
+    VALIDATORS: GET "/v1/validators", ReadLedger => validators::ValidatorsAnswer;
     /// List the running canaries and their reports
-    CANARIES: GET "/v1/canaries", ReadMesh => Vec<tuning::CanaryRow>;
+    CANARIES: GET "/v1/canaries", ReadLedger => Vec<tuning::CanaryRow>;
     /// Get a proposal's canary, running or decided
-    CANARY: GET "/v1/canaries/{id}", ReadMesh, at ProposalId => tuning::CanaryRow;
+    CANARY: GET "/v1/canaries/{id}", ReadLedger, at ProposalId => tuning::CanaryRow;
     /// Get the metrics that have worsened, and a draft proposal
     SUGGESTIONS: GET "/v1/suggestions", ReadMesh => tuning::Suggestions;
 
@@ -638,6 +662,8 @@ routes! {
 
     /// Get the dashboard
     DASHBOARD: GET "/", Public => Raw;
+    /// Get the explorer
+    EXPLORER: GET "/explorer", Public => Raw;
     /// Get a file of the dashboard
     DASHBOARD_FILE: GET "/page/{*file}", Public, at Raw => Raw;
     /// List the keys that sign the dashboard's commands

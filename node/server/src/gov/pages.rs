@@ -1,13 +1,10 @@
 //! Builds the rows and pages of `/v1/proposals` from the ledger state and a ranking. Every function
 //! blocks, and reads a bounded number of records.
 
-use mesh30k_api::proposals::{
-    FindingRow, Forecast, GuardianSignals, ProposalDetail, ProposalPage, ProposalRow, VoterRow,
-    status_word,
-};
-use mesh30k_ledger::features::governance::{
-    ElectedRole, PolicyChange, Proposal, ProposalKind, ProposalStatus, Tally, Track,
-};
+use mesh30k_api::proposals::{ProposalDetail, ProposalPage};
+use mesh30k_api::views::ViewError;
+use mesh30k_api::views::proposals::{self as views, Count};
+use mesh30k_ledger::features::governance::{Proposal, ProposalKind, ProposalStatus};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, ProposalId};
@@ -57,9 +54,11 @@ pub(super) fn page(
     let mut proposals = Vec::new();
     for id in ids {
         proposals.extend(ledger.view(|state| {
-            query::proposal(state, id)?
-                .map(|proposal| row(state, ranking, &proposal, &selection.voters))
-                .transpose()
+            let Some(proposal) = query::proposal(state, id)? else {
+                return Ok(None);
+            };
+            let count = count(state, ranking, &proposal)?;
+            views::row(state, &proposal, &count, &selection.voters).map(Some)
         })?);
     }
     Ok(ProposalPage { proposals, more })
@@ -137,189 +136,41 @@ pub(super) fn needs_vote(
     Ok(false)
 }
 
-fn row(
-    state: &dyn StateRead,
-    ranking: &Ranking,
-    proposal: &Proposal,
-    voters: &[AccountId],
-) -> Result<ProposalRow, StateError> {
-    let is_active = proposal.status == ProposalStatus::Active;
-    let (tally, is_tally_complete) = if is_active {
-        count(state, ranking, proposal)?
-    } else {
-        (proposal.tally, true)
-    };
-    let forecast = if is_active && is_tally_complete {
-        let defeat = proposal.verdict(&tally).err();
-        Some(Forecast {
-            passes: defeat.is_none(),
-            reason: defeat.map(|reason| reason.to_string()),
-        })
-    } else {
-        None
-    };
-
-    // The current parameters are the previous values only until the proposal settles.
-    let in_force = if proposal.status.is_settled() {
-        None
-    } else {
-        Some(query::parameters(state)?)
-    };
-    let mut changes = proposal.kind.sentences(in_force.as_ref());
-    if let ProposalKind::Operators(new) = &proposal.kind
-        && !proposal.status.is_settled()
-    {
-        let removed = query::operators(state)?
-            .keys
-            .into_iter()
-            .filter(|key| !new.keys.contains(key));
-        changes.extend(removed.map(|key| format!("key {key} is no longer an operator")));
-    }
-
-    Ok(ProposalRow {
-        proposal: proposal.id.0,
-        status: proposal.status,
-        state: status_word(proposal.status).to_owned(),
-        title: proposal.title.clone(),
-        proposer: proposal.proposer,
-        track: proposal.track,
-        topic: proposal.kind.topic(),
-        changes,
-        tally,
-        is_tally_complete,
-        total_power: proposal.total_power,
-        quorum: proposal.quorum(),
-        has_equal_votes: query::network_kind(state)?.is_membership_closed(),
-        voting_ends: proposal.voting_ends,
-        is_extended: proposal.is_extended,
-        executes_at: if is_active {
-            Some(proposal.earliest_execution())
-        } else {
-            proposal.executes_at
-        },
-        forecast,
-        reason: proposal.reason.as_ref().map(ToString::to_string),
-        voters: voters
-            .iter()
-            .map(|account| voter_row(state, proposal, *account))
-            .collect::<Result<_, _>>()?,
-    })
-}
-
-/// Counts an active proposal's votes. Returns the tally and whether it is complete.
+/// Counts a proposal's votes, or takes the ranking's count of a large vote.
 fn count(
     state: &dyn StateRead,
     ranking: &Ranking,
     proposal: &Proposal,
-) -> Result<(Tally, bool), StateError> {
-    let (tally, is_complete) = query::tally(state, proposal, ROW_RECORDS)?;
-    let ranked = ranking
-        .entry(proposal.id)
-        .filter(|entry| !is_complete && entry.tally.turnout() >= tally.turnout());
-    match ranked {
-        Some(entry) => Ok((entry.tally, entry.is_tally_complete)),
-        None => Ok((tally, is_complete)),
+) -> Result<Count, StateError> {
+    let (mut tally, mut is_complete) = query::tally(state, proposal, ROW_RECORDS)?;
+    if !is_complete
+        && let Some(entry) = ranking.entry(proposal.id)
+        && entry.tally.turnout() >= tally.turnout()
+    {
+        tally = entry.tally;
+        is_complete = entry.is_tally_complete;
     }
-}
-
-fn voter_row(
-    state: &dyn StateRead,
-    proposal: &Proposal,
-    account: AccountId,
-) -> Result<VoterRow, StateError> {
-    if proposal.status != ProposalStatus::Active {
-        // Balances and delegations may have changed since the count, so only the account's own vote
-        // is known.
-        let choice = query::vote(state, proposal.id, &account)?.map(|vote| vote.choice);
-        return Ok(VoterRow {
-            account,
-            power: None,
-            choice,
-            delegate: None,
-        });
-    }
-
-    let vote = query::effective_vote(state, proposal, &account)?;
-    Ok(VoterRow {
-        account,
-        power: Some(query::voting_power(state, proposal, &account)?),
-        choice: vote.map(|(_, choice)| choice),
-        delegate: vote
-            .map(|(voter, _)| voter)
-            .filter(|voter| *voter != account),
+    Ok(Count {
+        proposal: proposal.id,
+        tally,
+        is_complete,
     })
 }
 
-/// Returns everything about a proposal, or `None` if it does not exist.
+/// Returns everything about a proposal.
 pub(super) fn detail(
     state: &dyn StateRead,
     ranking: &Ranking,
     id: ProposalId,
     voters: &[AccountId],
-) -> Result<Option<ProposalDetail>, StateError> {
-    let Some(proposal) = query::proposal(state, id)? else {
-        return Ok(None);
-    };
-
-    let findings = query::findings(state, id)?
-        .into_iter()
-        .map(|(reviewer, finding)| FindingRow {
-            reviewer,
-            assessment: finding.assessment,
-            text: finding.text,
-            at: finding.at,
-            transaction: finding.transaction,
-        });
-    let is_settled = proposal.status.is_settled();
-
-    Ok(Some(ProposalDetail {
-        row: row(state, ranking, &proposal, voters)?,
-        findings: findings.collect(),
-        guardians: guardian_signals(state, &proposal)?,
-        conflicts: if is_settled {
-            Vec::new()
-        } else {
-            conflicts(state, ranking, &proposal.kind, Some(id))?
-        },
-        description: proposal.description,
-        kind: proposal.kind,
-        rules: proposal.rules,
-        deposit_uftns: proposal.deposit,
-        opened_at: proposal.opened_at,
-        not_before: proposal.not_before,
-        undo: proposal.undo,
-    }))
-}
-
-fn guardian_signals(
-    state: &dyn StateRead,
-    proposal: &Proposal,
-) -> Result<Option<GuardianSignals>, StateError> {
-    let may_signal = match (proposal.status, &proposal.kind) {
-        (
-            ProposalStatus::Active,
-            ProposalKind::Freeze(_) | ProposalKind::Policy(PolicyChange { denied: true, .. }),
-        ) => proposal.track != Track::Emergency,
-        (ProposalStatus::Queued, kind) => kind.is_cancelable(),
-        _ => false,
-    };
-
-    let guardians = if may_signal {
-        query::holders(state, ElectedRole::Guardian)?
-    } else {
-        Vec::new()
-    };
-    if guardians.is_empty() {
-        return Ok(None);
+) -> Result<ProposalDetail, ViewError> {
+    let proposal = views::find(state, id)?;
+    let count = count(state, ranking, &proposal)?;
+    let mut detail = views::detail(state, proposal, &count, voters)?;
+    if !detail.row.status.is_settled() {
+        detail.conflicts = conflicts(state, ranking, &detail.kind, Some(id))?;
     }
-
-    Ok(Some(GuardianSignals {
-        needed: (guardians.len() * 2).div_ceil(3),
-        signalled: guardians
-            .into_iter()
-            .filter(|guardian| proposal.guardians.contains(guardian))
-            .collect(),
-    }))
+    Ok(detail)
 }
 
 /// Lists the unsettled proposals, other than `own`, that change the same thing as `kind`.

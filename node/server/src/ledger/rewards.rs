@@ -3,12 +3,13 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::rewards::{AwardCursor, AwardRow, AwardsPage, RewardsAnswer};
+use mesh30k_api::views::accounts;
 use mesh30k_ledger::features::awards::Award;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Hash};
 
-use super::blocking;
+use super::{blocking, view};
 use crate::http::extract::{Params, Segment};
 use crate::http::problem::ApiError;
 use crate::state::ApiState;
@@ -57,11 +58,5 @@ pub(crate) async fn account_rewards(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<RewardsAnswer>, ApiError> {
-    let dividends = state
-        .ledger()
-        .reader()
-        .read(|state| query::dividends(state, &id));
-    Ok(Json(RewardsAnswer {
-        dividends: dividends.map_err(|error| ApiError::internal(&error))?,
-    }))
+    view(&state, |state| accounts::rewards(state, &id)).map(Json)
 }

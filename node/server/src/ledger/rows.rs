@@ -6,23 +6,15 @@ use mesh30k_chain::{AccountHistoryRow, OutcomeSummary, TransactionSummary, TxSta
 use mesh30k_ledger::types::{Height, TxId};
 
 /// Builds the API row for a transaction's current status.
-pub(super) fn transaction_row(id: TxId, status: TxStatus) -> TransactionRow {
-    let row = |status: &str, height: Option<Height>| TransactionRow {
-        id,
-        status: status.to_owned(),
-        height,
-        outcome: None,
-        rejection_code: None,
-        succeeded: None,
-        fee_uftns: None,
-        created: Vec::new(),
-    };
-
+pub(crate) fn transaction_row(id: TxId, status: TxStatus) -> TransactionRow {
     match status {
-        TxStatus::Unknown => row("unknown", None),
-        TxStatus::Accepted => row("accepted", None),
-        TxStatus::Ordered(height) => row("ordered", Some(height)),
-        TxStatus::Final(height, outcome) => final_row(id, height, OutcomeSummary::of(&outcome)),
+        TxStatus::Unknown => TransactionRow::pending(id, "unknown"),
+        TxStatus::Accepted => TransactionRow::pending(id, "accepted"),
+        TxStatus::Ordered(height) => TransactionRow {
+            height: Some(height),
+            ..TransactionRow::pending(id, "ordered")
+        },
+        TxStatus::Final(height, outcome) => TransactionRow::of_outcome(id, height, &outcome),
     }
 }
 

@@ -6,11 +6,9 @@ use mesh30k_api::freezes::{FreezeOrderRow, FreezeOrders, FreezeRow};
 use mesh30k_api::transactions::HexBody;
 use mesh30k_ledger::features::freeze::FreezeRecord;
 use mesh30k_ledger::features::policy::Denial;
-use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::query;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_membership_core::freeze::orders::closes_at;
 
 use super::{freeze_problem, read_signed};
 use crate::http::extract::Body;
@@ -43,12 +41,13 @@ pub(crate) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
                    reason,
                    until,
                },
-               recorded| FreezeRow {
+               recorded: bool| FreezeRow {
         scope,
         by,
         reason,
         until,
         recorded,
+        unrecordable: !recorded && view.active().is_unrecordable(scope, now),
     };
 
     let pending = view
@@ -85,21 +84,8 @@ pub(crate) async fn sign_order(
 }
 
 fn order_row(order: &SignedTransaction, operators: &Operators) -> Result<FreezeOrderRow, ApiError> {
-    let (scope, reason, until) = match &order.tx.op {
-        Operation::Freeze(freeze) => (freeze.scope, &freeze.reason, Some(freeze.until)),
-        Operation::Thaw(thaw) => (thaw.scope, &thaw.reason, None),
-        _ => return Err(ApiError::bad_request("expected a freeze or thaw")),
-    };
-    Ok(FreezeOrderRow {
-        id: order.id(),
-        scope,
-        reason: reason.clone(),
-        until,
-        closes: closes_at(&order.tx),
-        signed_by: order.signatures.iter().map(|keyed| keyed.key).collect(),
-        missing: usize::from(operators.threshold).saturating_sub(order.signatures.len()),
-        hex: hex::encode(order.to_bytes()),
-    })
+    FreezeOrderRow::of(order, operators)
+        .ok_or_else(|| ApiError::bad_request("expected a freeze or thaw"))
 }
 
 pub(crate) async fn policy(State(state): State<ApiState>) -> Result<Json<Vec<Denial>>, ApiError> {

@@ -4,13 +4,13 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::escrows::EscrowAnswer;
 use mesh30k_api::stakes::{AccountPage, Owner, StakeAnswer, StakeRow};
-use mesh30k_ledger::parameters::Parameter;
+use mesh30k_api::views::accounts;
 use mesh30k_ledger::query;
-use mesh30k_ledger::rejection::{HOW_TO_GET_FUNDS, Rejection};
-use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::rejection::Rejection;
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, EscrowId};
 
-use super::blocking;
+use super::{blocking, view};
 use crate::http::extract::{Params, Segment};
 use crate::http::problem::ApiError;
 use crate::state::ApiState;
@@ -48,46 +48,7 @@ pub(crate) async fn stake(
     State(state): State<ApiState>,
     Segment(owner): Segment<Owner>,
 ) -> Result<Json<StakeAnswer>, ApiError> {
-    let read = state.ledger().reader().read(|state| stake_of(state, owner));
-    let found = read.map_err(|error| ApiError::internal(&error))?;
-    found.map(Json).ok_or_else(|| match owner {
-        Owner::Account(account) => ApiError::not_found(format!(
-            "account {account} does not exist; {HOW_TO_GET_FUNDS}"
-        )),
-        Owner::Node(node) => ApiError::not_found(format!("node {node} is not on the ledger")),
-    })
-}
-
-fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, StateError> {
-    let account = match owner {
-        Owner::Account(account) => account,
-        Owner::Node(node) => match query::node(state, node)? {
-            Some(record) => record.account,
-            None => return Ok(None),
-        },
-    };
-    let Some(account_record) = query::account(state, &account)? else {
-        return Ok(None);
-    };
-
-    let mut record = query::bond(state, &account)?.unwrap_or_default();
-    let globals = query::globals(state)?;
-    let time = query::tip(state)?.time;
-    // Add the time spent frozen to each deadline, so that clients need not do it.
-    for part in &mut record.unbonding {
-        part.until = globals.deadline(globals.time_of(part.until, time), time);
-    }
-
-    Ok(Some(StakeAnswer {
-        stake: StakeRow {
-            account,
-            node: query::node_of_account(state, &account)?,
-            record,
-        },
-        free_uftns: account_record.balance,
-        unbonding_ms: query::parameter(state, Parameter::UnbondingMs)?,
-        time,
-    }))
+    view(&state, |state| accounts::stake(state, owner)).map(Json)
 }
 
 /// Returns an escrow that is open, or has closed within the last 30 days.

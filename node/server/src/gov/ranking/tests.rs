@@ -214,9 +214,8 @@ fn vote_is_needed_until_the_operator_itself_votes() {
         [(vec![3], 1), (vec![1], 0)]
     );
     let ranking = Ranking::compute(&chain).unwrap();
-    let detail = pages::detail(&chain.state, &ranking, ProposalId(3), &[account(OPERATOR)])
-        .unwrap()
-        .unwrap();
+    let detail =
+        pages::detail(&chain.state, &ranking, ProposalId(3), &[account(OPERATOR)]).unwrap();
     let voter = &detail.row.voters[0];
     assert_eq!(
         (voter.choice, voter.delegate),
@@ -242,7 +241,6 @@ fn large_vote_is_counted_completely_and_conflicts_are_named() {
         ProposalId(1),
         &[],
     )
-    .unwrap()
     .unwrap();
     assert_eq!(
         (detail.row.tally.voters, detail.row.is_tally_complete),
