@@ -77,6 +77,7 @@ impl ApiClient {
     /// Fails if the node does not answer, or if the token file is unreadable or belongs to another
     /// node.
     pub fn token(&self) -> Result<String, ClientError> {
+        self.require_node()?;
         match self.known_token() {
             Some(token) => Ok(token),
             None => self.find_owner_token(),
@@ -89,6 +90,7 @@ impl ApiClient {
         request: &Request,
         timeout: Option<Duration>,
     ) -> Result<Answer, ClientError> {
+        self.require_node()?;
         let url = self.url(request.method, &request.target);
         match request.method {
             // The owner token is looked up only if the node asks for it.

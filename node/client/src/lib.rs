@@ -4,6 +4,7 @@
 //!   [`mesh30k_api::routes`], and returns that row's answer.
 //! - [`wallet`] and [`events`] implement workflows that take several requests. They sign locally,
 //!   so secret keys never reach the node.
+//! - [`gateway`] is a light client, which needs no node of its own.
 //! - [`journal`] records transactions before they are sent, so that a command is safe to repeat.
 //! - [`signer`] carries out the dashboard's commands.
 //! - [`transaction_file`] implements dry runs, offline signing and the collection of several
@@ -38,6 +39,8 @@ mod event_stream;
 pub mod events;
 #[cfg(feature = "fetch")]
 pub mod fetch;
+pub mod gateway;
+mod head;
 pub mod journal;
 mod live;
 pub mod manifest;
@@ -74,6 +77,8 @@ use ureq::typestate::AgentScope;
 use ureq::unversioned::transport::{Connector as _, DefaultConnector};
 
 use self::credentials::Credentials;
+use self::gateway::{GatewayError, LightClient};
+pub use self::head::ChainHead;
 use self::server_user::ServerUser;
 pub use self::server_user::check_token_recipient;
 use self::via::Via;
@@ -106,6 +111,9 @@ pub enum ClientError {
         path: String,
         reason: String,
     },
+    /// A light client has no answer.
+    #[error(transparent)]
+    Gateway(#[from] GatewayError),
     /// The request was not sent.
     #[error(transparent)]
     Encode(#[from] EncodeError),
@@ -172,6 +180,8 @@ pub struct ApiClient {
     credentials: Credentials,
     server_user: ServerUser,
     via: Option<Via>,
+    /// Answers every request instead of the node at `base`.
+    light: Option<Arc<LightClient>>,
 }
 
 impl ApiClient {
@@ -204,6 +214,7 @@ impl ApiClient {
             credentials: Credentials::Owner(Arc::default()),
             server_user,
             via: None,
+            light: None,
         }
     }
 
@@ -213,6 +224,7 @@ impl ApiClient {
         Self {
             credentials: self.credentials.clone(),
             via: self.via.clone(),
+            light: self.light.clone(),
             ..Self::build(&self.base, timeout, self.server_user.clone())
         }
     }
@@ -312,7 +324,10 @@ impl ApiClient {
         request: &Request,
         timeout: Option<Duration>,
     ) -> Result<T, ClientError> {
-        self.read(&request.target, self.send(request, timeout)?)
+        match &self.light {
+            Some(light) => light.answer(request),
+            None => self.read(&request.target, self.send(request, timeout)?),
+        }
     }
 
     fn read_text(&self, request: &Request) -> Result<String, ClientError> {

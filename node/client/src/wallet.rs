@@ -19,7 +19,8 @@ use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::{AccountId, ChainId, Hash, SpanMs, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, Hash, SpanMs, TimeMs, TxId, Uftns};
+use mesh30k_membership_core::freeze::orders::ORDER_OPEN_MS;
 use mesh30k_types::command::{OperatorCommand, SignedCommand};
 
 use crate::attempt::{Attempt, Standing};
@@ -74,9 +75,6 @@ pub enum WalletError {
     /// The key is in ssh-agent, which did not sign.
     #[error(transparent)]
     SshAgent(#[from] SshAgentError),
-    /// The node reported an invalid chain id.
-    #[error("the node reported an invalid chain id `{0}`")]
-    Chain(String),
     /// The operating system's random number generator failed.
     #[error("cannot generate a random number: {0}")]
     Randomness(String),
@@ -113,7 +111,6 @@ impl WalletError {
             Self::Unconfirmed { id, .. } | Self::NotFinal { id, .. } => Some(*id),
             Self::Client(_)
             | Self::SshAgent(_)
-            | Self::Chain(_)
             | Self::Randomness(_)
             | Self::Rejected { .. }
             | Self::Unrecorded(_) => None,
@@ -150,20 +147,14 @@ impl Wallet {
         key: impl Into<SigningKey>,
         account: AccountId,
     ) -> Result<Self, WalletError> {
-        let status = client.status()?;
-        let chain =
-            ChainId::new(&status.chain).map_err(|_| WalletError::Chain(status.chain.clone()))?;
-        let context = ChainContext {
-            chain,
-            genesis: status.genesis,
-        };
-        let behind_ms = status.clock.since_ms(TimeMs(wall_ms())).min(BEHIND_MS_MAX);
-        let lead_ms = TimeMs(wall_ms()).since_ms(status.clock);
+        let head = client.head()?;
+        let behind_ms = head.clock.since_ms(TimeMs(wall_ms())).min(BEHIND_MS_MAX);
+        let lead_ms = TimeMs(wall_ms()).since_ms(head.clock);
         let ahead_ms = if lead_ms < AHEAD_MS_MIN { 0 } else { lead_ms };
         Ok(Self {
             client,
             key: key.into(),
-            context,
+            context: head.context,
             account,
             behind_ms,
             ahead_ms,
@@ -327,6 +318,7 @@ impl Wallet {
     }
 
     /// Returns the transaction of a new order: a freeze or thaw that several operators must sign.
+    /// It expires when the order closes, so that nobody can complete it later.
     pub fn draft_order(
         &self,
         op: Operation,
@@ -334,7 +326,7 @@ impl Wallet {
     ) -> Result<Transaction, WalletError> {
         let sender = op.sender(self.account);
         let nonce = nonce_for(&op, self.client.account(&sender)?.pending_nonce, mesh_time);
-        let valid_until = mesh_time.plus_ms(COMMAND_VALIDITY_MS);
+        let valid_until = mesh_time.plus_ms(ORDER_OPEN_MS);
         Ok(Transaction::new(
             &self.context,
             sender,
@@ -566,7 +558,7 @@ mod tests {
     };
     use mesh30k_ledger::operation::{AttachFinding, DelegateVotes, Propose, Vote};
     use mesh30k_ledger::parameters::Parameter;
-    use mesh30k_ledger::types::{ProposalId, Region};
+    use mesh30k_ledger::types::{ChainId, ProposalId, Region};
 
     use super::*;
 

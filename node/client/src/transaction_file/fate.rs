@@ -2,12 +2,11 @@
 
 use std::fmt;
 
-use mesh30k_api::accounts::{HISTORY_LIMIT_MAX, HistoryQuery};
-use mesh30k_api::routes;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::types::{Height, TimeMs, TxId};
 
 use super::{FileError, TransactionFile};
+use crate::attempt::{Rival, find_rival};
 use crate::{ApiClient, ClientError};
 
 /// The state of a file's transaction.
@@ -127,8 +126,8 @@ impl TransactionFile {
     /// Fails if a request fails or the node belongs to another network.
     pub fn fate(&self, client: &ApiClient) -> Result<Fate, FileError> {
         let tx = self.transaction();
-        let (context, now) = client.chain()?;
-        if tx.context() != context {
+        let head = client.head()?;
+        if tx.context() != head.context {
             return Err(FileError::OtherChain(tx.chain));
         }
 
@@ -146,7 +145,7 @@ impl TransactionFile {
             },
             _ if account.next_nonce > tx.nonce => self.fate_of_nonce(client)?,
             _ if row.status != "unknown" => Fate::Pending,
-            _ if now > self.deadline() => Fate::Expired(self.deadline()),
+            _ if head.mesh_time > self.deadline() => Fate::Expired(self.deadline()),
             _ if matches!(tx.op, Operation::Freeze(_)) => Fate::Open,
             _ if account.pending_nonce < tx.nonce => Fate::Waiting {
                 next: account.pending_nonce,
@@ -158,22 +157,12 @@ impl TransactionFile {
     /// Finds the transaction that used or skipped this one's nonce.
     fn fate_of_nonce(&self, client: &ApiClient) -> Result<Fate, FileError> {
         let tx = self.transaction();
-        let query = HistoryQuery {
-            limit: Some(HISTORY_LIMIT_MAX),
-            cursor: None,
-        };
-        let page = client.call(routes::ACCOUNT_HISTORY.at(&tx.account).query(&query))?;
-
-        let users = page
-            .rows
-            .into_iter()
-            .filter_map(|row| row.transaction)
-            .filter(|row| row.account == tx.account)
-            .filter(|row| row.nonce == tx.nonce || tx.op.needs_operators() && row.nonce > tx.nonce);
-        let first = users
-            .filter_map(|row| Some((row.result.height?, row.result.id, row.operation)))
-            .min();
-        let Some((height, by, operation)) = first else {
+        let Some(Rival {
+            height,
+            id: by,
+            operation,
+        }) = find_rival(client, tx)?
+        else {
             return Ok(Fate::NonceUsed);
         };
 

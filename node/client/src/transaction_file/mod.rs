@@ -24,7 +24,7 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, verify};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::operators::Operators;
-use mesh30k_ledger::signing::{ChainContext, KeyedSignature};
+use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::transaction::{
     MAX_SIGNATURES, MAX_TRANSACTION_BYTES, SignedTransaction, Transaction,
 };
@@ -38,7 +38,7 @@ pub use self::open_files::OpenFiles;
 use crate::signing_key::SigningKey;
 use crate::ssh_agent::SshAgentError;
 use crate::wallet::{COMMAND_VALIDITY_MS, FEE_LIMIT_DEFAULT, nonce_for};
-use crate::{ApiClient, ClientError};
+use crate::{ApiClient, ChainHead, ClientError};
 
 const VERSION: u32 = 1;
 const HOUR_MS: u64 = 3_600_000;
@@ -150,7 +150,11 @@ impl TransactionFile {
         op: Operation,
         options: DraftOptions,
     ) -> Result<Self, FileError> {
-        let (context, now) = client.chain()?;
+        let ChainHead {
+            context,
+            mesh_time: now,
+            ..
+        } = client.head()?;
         let account = op.sender(account);
         let row = client.account(&account)?;
 
@@ -418,22 +422,6 @@ const fn validity_ms(op: &Operation) -> (u64, u64) {
         (COMMAND_VALIDITY_MS, COMMAND_VALIDITY_MS)
     } else {
         (VALIDITY_MS, VALIDITY_MAX_MS)
-    }
-}
-
-impl ApiClient {
-    /// Returns the identity of the node's chain, and an estimate of the ledger's current time.
-    fn chain(&self) -> Result<(ChainContext, TimeMs), ClientError> {
-        let status = self.status()?;
-        let chain = ChainId::new(&status.chain)
-            .map_err(|error| self.unexpected(routes::STATUS.path(), &error.to_string()))?;
-        Ok((
-            ChainContext {
-                chain,
-                genesis: status.genesis,
-            },
-            status.mesh_time(),
-        ))
     }
 }
 

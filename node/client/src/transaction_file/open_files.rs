@@ -98,8 +98,11 @@ impl OpenFiles {
         if entries.is_empty() {
             return Vec::new();
         }
-        let next = client.status().ok().and_then(|status| {
-            Some((status.genesis, client.account(&account).ok()?.pending_nonce))
+        let next = client.head().ok().and_then(|head| {
+            Some((
+                head.context.genesis,
+                client.account(&account).ok()?.pending_nonce,
+            ))
         });
 
         let warning = |entry: &Entry| {

@@ -1,0 +1,93 @@
+//! Sends transactions through gateways, and takes only a receipt as the sign of finality.
+
+use std::thread;
+use std::time::Duration;
+
+use mesh30k_api::routes::{self, Request};
+use mesh30k_api::transactions::TransactionRow;
+use mesh30k_api::wait::Wait;
+use mesh30k_ledger::types::TxId;
+
+use super::{ATTEMPTS, Fault, GatewayError, LightClient, RETRY_PAUSE, decode, no_answer};
+use crate::ClientError;
+use crate::attempt::has_used_nonce;
+use crate::clock::wall_ms;
+
+/// The status of a transaction that a gateway calls final, without a receipt.
+pub const UNPROVED: &str = "unproved";
+/// Time for which one gateway may hold a poll, before all are asked for a receipt.
+const LONG_POLL_MS: u64 = 2_000;
+
+impl LightClient {
+    /// Sends a transaction to all gateways, so that no single one can withhold it.
+    ///
+    /// # Errors
+    /// Never returns [`ClientError::Refused`]: a gateway that refuses may still pass it on.
+    pub(super) fn submit(
+        &self,
+        request: &Request,
+        id: TxId,
+    ) -> Result<TransactionRow, ClientError> {
+        let mut attempts = 1;
+        loop {
+            let mut faults = Vec::new();
+            for reply in self
+                .pool
+                .race(request, Duration::ZERO)
+                .until_first_success()
+            {
+                match decode::<TransactionRow>(reply.body) {
+                    Ok(_) => return Ok(TransactionRow::pending(id, "accepted")),
+                    Err(fault) => faults.push((reply.gateway.base().to_owned(), fault)),
+                }
+            }
+
+            if attempts == ATTEMPTS || !faults.iter().any(|(_, fault)| fault.may_pass()) {
+                for (gateway, fault) in &faults {
+                    // Status 409 only says that another transaction has this nonce.
+                    if let Fault::Refused(problem) = fault
+                        && problem.status != 409
+                    {
+                        self.warn(format!(
+                            "{gateway} refused a transaction: {}",
+                            problem.detail
+                        ));
+                    }
+                }
+                return Err(no_answer(faults).into());
+            }
+            attempts += 1;
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    /// Returns a transaction's proven result, or else a status other than `final`. Waits for at
+    /// least `wait` until it is final.
+    pub(super) fn transaction(&self, id: TxId, wait: Wait) -> Result<TransactionRow, ClientError> {
+        let began_ms = wall_ms();
+        let wait_ms = if wait.wait_ms == 0 { 0 } else { LONG_POLL_MS };
+        let poll = Wait { wait_ms };
+        let request = routes::TRANSACTION.at(&id).query(&poll).into_request()?;
+
+        loop {
+            let claimed: TransactionRow = self.ask(&request, poll.duration(), |_, row| Ok(row))?;
+            match self.receipt(id) {
+                Ok(receipt) if has_used_nonce(&receipt.outcome) => {
+                    let height = receipt.finality.header.height;
+                    return Ok(TransactionRow::of_outcome(id, height, &receipt.outcome));
+                }
+                Ok(_) | Err(ClientError::Gateway(GatewayError::NoAnswer { .. })) => {}
+                Err(error) => return Err(error),
+            }
+
+            if wall_ms().saturating_sub(began_ms) >= wait.wait_ms {
+                let status = match claimed.status.as_str() {
+                    status @ ("unknown" | "accepted" | "ordered") => status,
+                    _ => UNPROVED,
+                };
+                return Ok(TransactionRow::pending(id, status));
+            }
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
+}
