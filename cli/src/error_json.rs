@@ -1,6 +1,7 @@
 //! The JSON form of the error that ends a command.
 
 use mesh30k_client::ClientError;
+use mesh30k_client::gateway::GatewayError;
 use mesh30k_client::journal::JournalError;
 use mesh30k_client::wallet::WalletError;
 use mesh30k_ledger::types::TxId;
@@ -79,6 +80,9 @@ impl ErrorJson {
     }
 
     fn add_client(&mut self, error: &ClientError) {
+        if let ClientError::Gateway(GatewayError::Fork(_)) = error {
+            self.code = "fork".to_owned();
+        }
         if let ClientError::Refused(problem) = error {
             let code = match problem.failure_code {
                 Some(code) => code.name(),

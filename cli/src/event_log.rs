@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use mesh30k_api::event_log::{Change, ChangeKind, Cursor, EventLogPage, NextChanges};
 use mesh30k_api::routes;
+use mesh30k_client::gateway::GatewayError;
 use mesh30k_client::{ApiClient, ClientError, REQUEST_TIMEOUT};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::wall_ms;
@@ -36,6 +37,9 @@ impl Follower {
         client: ApiClient,
         is_wanted: fn(ChangeKind) -> bool,
     ) -> Result<(Self, Vec<Change>)> {
+        if client.is_gateway() {
+            note("Not proved: these entries. `mesh30k gov show ID` proves a proposal's state.");
+        }
         let mut page = client.call(routes::EVENT_LOG_NEXT.query(&NextChanges::default()))?;
         page.changes.retain(|change| is_wanted(change.kind));
         let follower = Self {
@@ -85,7 +89,9 @@ pub(crate) fn retry_while_down<T>(request: impl Fn() -> Result<T, ClientError>) 
 
 fn is_temporary(error: &ClientError) -> bool {
     match error {
-        ClientError::Unreachable { .. } => true,
+        ClientError::Unreachable { .. } | ClientError::Gateway(GatewayError::NoAnswer { .. }) => {
+            true
+        }
         ClientError::Refused(problem) => matches!(problem.status, 429 | 502..=504),
         _ => false,
     }

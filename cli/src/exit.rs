@@ -4,6 +4,7 @@ use mesh30k_api::problem::Problem;
 use mesh30k_chain::database::DatabaseError;
 use mesh30k_client::ClientError;
 use mesh30k_client::events::EventsError;
+use mesh30k_client::gateway::GatewayError;
 use mesh30k_client::journal::JournalError;
 use mesh30k_client::transaction_file::FileError;
 use mesh30k_client::wallet::WalletError;
@@ -241,7 +242,12 @@ impl ExitCode {
                 failure_code: Some(code),
                 ..
             }) => Some(Self::of_failure(*code)),
-            ClientError::Refused(_) => Some(Self::Refused),
+            ClientError::Refused(_) | ClientError::Gateway(GatewayError::Fork(_)) => {
+                Some(Self::Refused)
+            }
+            ClientError::Gateway(GatewayError::NoAnswer { .. } | GatewayError::NeedsNode) => {
+                Some(Self::Unreachable)
+            }
             ClientError::Unexpected { .. } | ClientError::Encode(_) | ClientError::File { .. } => {
                 None
             }
@@ -263,10 +269,9 @@ impl ExitCode {
             WalletError::Client(error) => Self::of_client(error),
             WalletError::Rejected { .. } => Some(Self::Refused),
             WalletError::NotFinal { .. } | WalletError::Unconfirmed { .. } => Some(Self::Pending),
-            WalletError::Chain(_)
-            | WalletError::Randomness(_)
-            | WalletError::SshAgent(_)
-            | WalletError::Unrecorded(_) => None,
+            WalletError::Randomness(_) | WalletError::SshAgent(_) | WalletError::Unrecorded(_) => {
+                None
+            }
         }
     }
 }

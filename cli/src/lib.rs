@@ -13,6 +13,7 @@
 //! - `say` translates English sentences into commands.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod added_network;
 mod claim;
 mod cmd;
 mod confirm;
@@ -30,6 +31,7 @@ mod joined;
 mod machine;
 mod member_names;
 mod money_columns;
+mod network_source;
 mod networks;
 mod node_dir;
 mod output;
@@ -145,6 +147,9 @@ enum Command {
     /// Propose changes and vote; show parameters, roles and validators.
     #[command(subcommand)]
     Gov(cmd::gov::Gov),
+    /// Show a block, node, validator, account, transaction or proposal.
+    #[command(subcommand)]
+    Show(cmd::show::Show),
     /// Pause the work in a scope immediately (emergency stop).
     ///
     /// Jobs are paused, and continue after the thaw. Calls to attached agents are ended, and sent
@@ -156,7 +161,7 @@ enum Command {
     Freeze(cmd::freeze::Freeze),
     /// End a freeze early.
     Thaw(cmd::freeze::Thaw),
-    /// List your networks; create a public one, and renew its file.
+    /// Add and list networks; create a public one, and renew its file.
     #[command(subcommand)]
     Network(cmd::network::Network),
     /// Run a local test network with a demo.
@@ -313,6 +318,7 @@ fn run(parsed: WithMode<Command>, session: Session) -> anyhow::Result<Output> {
         Command::Wallet(command) => command.run(&session),
         Command::Market(command) => command.run(&session),
         Command::Gov(command) => command.run(&session),
+        Command::Show(command) => command.run(&session),
         Command::Freeze(command) => command.run(&session),
         Command::Thaw(command) => command.run(&session),
         Command::Network(command) => command.run(&session),
@@ -320,7 +326,8 @@ fn run(parsed: WithMode<Command>, session: Session) -> anyhow::Result<Output> {
         Command::Completions(command) => command.run(),
         Command::Manual(command) => command.run(),
         Command::Openapi(command) => command.run(),
-    }?;
+    };
+    let out = session.with_assurance(out)?;
     Ok(out.with_verdict(session.check_file_is_written()))
 }
 

@@ -1,4 +1,5 @@
-//! The networks that this user has a node in, and the choice between them with `--network`.
+//! The networks that this user has a node in or has added, and the choice between them with
+//! `--network`.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,6 +12,7 @@ use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::{ChainId, Hash};
 use serde::Serialize;
 
+use crate::added_network::AddedNetwork;
 use crate::exit::UsageError;
 use crate::files::read_json;
 use crate::joined::JoinedNode;
@@ -18,12 +20,14 @@ use crate::joined::JoinedNode;
 /// The clap id of `--network`.
 pub(crate) const OPTION_ID: &str = "network_name";
 
-/// One of this user's nodes, or the local testnet.
+/// One of this user's nodes, the local testnet, or the gateways of an added network.
 #[derive(Serialize)]
 pub(crate) struct KnownNode {
     pub(crate) network: ChainId,
     pub(crate) genesis: Hash,
     pub(crate) is_running: bool,
+    /// If so, `api` is the first gateway, and `is_running` is true.
+    pub(crate) is_gateway: bool,
     pub(crate) api: String,
     pub(crate) dir: PathBuf,
 }
@@ -36,6 +40,7 @@ impl KnownNode {
             network: genesis.chain,
             genesis: genesis.hash(),
             is_running: node.folder.holder().is_some(),
+            is_gateway: false,
             api: node.api.to_string(),
             dir: node.folder.path().to_owned(),
         })
@@ -49,23 +54,43 @@ impl KnownNode {
             network: genesis.chain,
             genesis: genesis.hash(),
             is_running: true,
+            is_gateway: false,
             api: testnet.api.clone(),
             dir: testnet.dir.clone(),
         })
     }
 
-    /// Lists the testnet and all joined nodes, the default one first.
+    /// Like [`Self::of_joined`], for an added network. A command that uses it reports any damage.
+    fn of_added(name: ChainId) -> Option<Self> {
+        let network = AddedNetwork::load(name).ok()?;
+        Some(Self {
+            network: name,
+            genesis: network.file.genesis().hash(),
+            is_running: true,
+            is_gateway: true,
+            api: network.gateways.urls().into_iter().next()?,
+            dir: network.dir,
+        })
+    }
+
+    /// Lists the testnet, all joined nodes and the added networks, the default one first.
     pub(crate) fn all(testnet: Option<&RunningTestnet>) -> Vec<Self> {
         let joined = JoinedNode::all().filter_map(|node| Self::of_joined(&node));
         let testnet = testnet.and_then(Self::of_testnet);
-        testnet.into_iter().chain(joined).collect()
+        let added = AddedNetwork::names().into_iter().flatten();
+        let added = added.filter_map(Self::of_added);
+        testnet.into_iter().chain(joined).chain(added).collect()
     }
 
-    /// Returns whether `name` is the network's name, or the one given to `network launch`.
     pub(crate) fn has_name(&self, name: &str) -> bool {
-        let own = self.network.as_str();
-        own == name || own.strip_suffix("-testnet") == Some(name)
+        is_named(self.network, name)
     }
+}
+
+/// Returns whether `name` is the network's name, or the one given to `network launch`.
+pub(crate) fn is_named(network: ChainId, name: &str) -> bool {
+    let own = network.as_str();
+    own == name || own.strip_suffix("-testnet") == Some(name)
 }
 
 /// Fails unless one of `nodes` belongs to the network `name`.
@@ -78,7 +103,8 @@ pub(crate) fn check_exists(nodes: &[KnownNode], name: &str) -> Result<()> {
         names => names.to_owned(),
     };
     bail!(UsageError(format!(
-        "you have no node of a network named {name} on this machine; your networks: {known}"
+        "you have no node of a network named {name} on this machine, and have not added it \
+         with `mesh30k network add`; your networks: {known}"
     )))
 }
 
@@ -94,11 +120,14 @@ pub(crate) fn check_is_unambiguous(nodes: &[KnownNode], name: Option<&str>) -> R
     }
 
     let choice = match name {
+        Some(_) if candidates.iter().any(|node| node.is_gateway) => {
+            "add the network again under another name; see `mesh30k network list`"
+        }
         Some(_) => "select a node with --api; `mesh30k network list` shows their addresses",
         None => "select one with --network NAME",
     };
     bail!(UsageError(format!(
-        "nodes of {} networks run on this machine ({}), so nothing was signed; {choice}",
+        "you use {} networks on this machine ({}), so nothing was signed; {choice}",
         networks.len(),
         names(candidates.into_iter())
     )))
@@ -140,6 +169,7 @@ mod tests {
             network: ChainId::new(name).unwrap(),
             genesis: Hash::of(&[genesis]),
             is_running,
+            is_gateway: false,
             api: String::new(),
             dir: PathBuf::new(),
         }

@@ -207,6 +207,16 @@ impl Output {
         self.notes.push(text.to_string());
     }
 
+    /// Adds a field to the JSON, if that is an object with fields.
+    pub(crate) fn add_json_field(&mut self, name: &str, value: &impl Serialize) {
+        if let Json::Ready(Ok(json)) = &mut self.json
+            && json.starts_with("{\"")
+            && let Ok(value) = serde_json::to_string(value)
+        {
+            json.insert_str(json.len() - 1, &format!(",\"{name}\":{value}"));
+        }
+    }
+
     /// Makes the command fail after its result is printed. The first error is kept.
     pub(crate) fn fail(&mut self, error: impl Into<anyhow::Error>) {
         self.failure.get_or_insert(error.into());

@@ -1,6 +1,7 @@
 //! Context shared by all commands: the node to query, the write mode and the keystore.
 
 mod backup_passphrase;
+mod gateway;
 mod journal;
 mod network;
 mod saved_token;
@@ -33,6 +34,7 @@ use mesh30k_ledger::types::{AccountId, NodeId, SpanMs, TimeMs};
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
 
+pub(crate) use self::gateway::explain_assurance;
 pub(crate) use self::journal::journals_dir;
 pub(crate) use self::saved_token::SavedToken;
 pub(crate) use self::write_mode::{WithMode, WriteMode};
@@ -48,7 +50,7 @@ use crate::render::FormatArgs;
 /// Global flags.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct SessionArgs {
-    /// Use your node in this network; see `mesh30k network list`.
+    /// Use this network, through your node or its gateways; see `mesh30k network list`.
     #[arg(id = networks::OPTION_ID, long = "network", value_name = "NAME")]
     pub(crate) network: Option<String>,
     /// API address of the node [default: the running local testnet, or else the joined node]
@@ -73,6 +75,10 @@ pub(crate) struct Session {
     /// Cached API client, set after the node passes the liveness check. It ensures that a command
     /// sends all requests to one node.
     client: OnceLock<ApiClient>,
+    /// The added network that replaces a node, once that is decided.
+    gateway: OnceLock<Option<gateway::Chosen>>,
+    /// The name that [`Self::key_name`] has found.
+    only_key: OnceLock<String>,
     /// The members of a private mesh, fetched on first use.
     members: OnceLock<Result<Vec<MemberRow>, ClientError>>,
     mode: WriteMode,
@@ -104,6 +110,8 @@ impl SessionArgs {
             args: self,
             testnet,
             client,
+            gateway: OnceLock::new(),
+            only_key: OnceLock::new(),
             members,
             mode: WriteMode::Send,
             repeat: None,
@@ -115,8 +123,8 @@ impl SessionArgs {
 }
 
 impl Session {
-    /// Returns an API client for `--api`, or else the local testnet, the joined node or the saved
-    /// token's node.
+    /// Returns an API client for `--api`, or else the local testnet, the joined node, the saved
+    /// token's node or the gateways of an added network.
     pub(crate) fn client(&self) -> Result<ApiClient> {
         if let Some(client) = self.client.get() {
             return Ok(client.clone());
@@ -125,10 +133,13 @@ impl Session {
         let client = match (&self.args.api, &self.testnet) {
             (Some(api), _) => self.named_client(api)?,
             (None, Some(testnet)) => failover::first_responsive(testnet)?,
-            (None, None) => saved_token::default_client()?,
+            (None, None) => match self.gateway_client()? {
+                Some(client) => client,
+                None => saved_token::default_client()?,
+            },
         };
 
-        if self.waits_for_start {
+        if self.waits_for_start && !client.is_gateway() {
             let is_running = || {
                 self.local_node()
                     .is_some_and(|node| node.holder().is_some())
@@ -234,8 +245,8 @@ impl Session {
     /// is running.
     fn try_members(&self) -> Result<&[MemberRow], ClientError> {
         let members = self.members.get_or_init(|| match self.client() {
-            Ok(client) => Ok(client.call(routes::MEMBERS)?.members),
-            Err(_) => Ok(Vec::new()),
+            Ok(client) if !client.is_gateway() => Ok(client.call(routes::MEMBERS)?.members),
+            Ok(_) | Err(_) => Ok(Vec::new()),
         });
         members.as_deref().map_err(Clone::clone)
     }
@@ -342,6 +353,7 @@ impl Session {
             "this command must sign at once, so it cannot be used with --dry-run or --offline";
         ensure!(self.mode == WriteMode::Send, UsageError(refusal.into()));
 
+        let name = self.key_name(name)?;
         if let Some(path) = self.key_file(name)? {
             let key = read_account_key(&path)?;
             let account = KeyPolicy::single(key.public()).account();
@@ -380,6 +392,7 @@ impl Session {
     /// Returns the account and the public keys of a key as accepted by [`Self::unlock`], without
     /// unlocking it.
     pub(crate) fn sender(&self, name: &str) -> Result<(AccountId, KeyPolicy)> {
+        let name = self.key_name(name)?;
         if let Some(path) = self.key_file(name)? {
             let policy = KeyPolicy::single(read_account_key(&path)?.public());
             return Ok((policy.account(), policy));
@@ -430,6 +443,7 @@ impl Session {
         if text.starts_with(NODE_PREFIX) {
             return Ok(self.client()?.node_account(self.node(text)?)?);
         }
+        let text = self.key_name(text)?;
         if let Some(path) = self.key_file(text)? {
             return Ok(KeyPolicy::single(read_account_key(&path)?.public()).account());
         }
@@ -456,6 +470,7 @@ impl Session {
 
     /// Returns the public key for a key name or path as accepted by [`Self::unlock`].
     pub(crate) fn public(&self, name: &str) -> Result<PublicKey> {
+        let name = self.key_name(name)?;
         if let Some(path) = self.key_file(name)? {
             return Ok(read_account_key(&path)?.public());
         }
@@ -501,7 +516,7 @@ impl Session {
 
     /// Resolves the default operator key. Any other key is returned unchanged, and the node checks
     /// it.
-    pub(crate) fn operator_key<'a>(&self, name: &'a str, alternative: &str) -> Result<&'a str> {
+    pub(crate) fn operator_key<'a>(&'a self, name: &'a str, alternative: &str) -> Result<&'a str> {
         if name != OPERATOR_KEY {
             return Ok(name);
         }
@@ -517,7 +532,7 @@ impl Session {
             if let Ok(own) = self.public(NODE_KEY)
                 && self.client()?.operators()?.keys.contains(&own)
             {
-                return Ok(NODE_KEY);
+                return self.key_name(NODE_KEY);
             }
             let reason = format!(
                 "only an operator may do this, and there is no key named {name}; select your \
@@ -595,7 +610,7 @@ impl Session {
     /// Returns the mesh time. The next block has this time, even if the last block or the node's
     /// clock has a wrong one.
     pub(crate) fn now(&self) -> Result<TimeMs> {
-        Ok(self.client()?.status()?.mesh_time())
+        Ok(self.client()?.head()?.mesh_time)
     }
 }
 
@@ -626,7 +641,7 @@ impl Names {
 }
 
 /// The default key and account: those of the node that commands query, unless the keystore has a
-/// key with this name.
+/// key with this name. Without a node, see [`Session::key_name`].
 pub(crate) const NODE_KEY: &str = "node";
 /// The default key of operator commands; see [`Session::operator_wallet`].
 pub(crate) const OPERATOR_KEY: &str = "operator";

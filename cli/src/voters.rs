@@ -12,7 +12,10 @@ impl Voters {
     /// Returns the accounts of the node's key and of the operator key, as far as this machine has
     /// them.
     pub(crate) fn own(session: &Session) -> Self {
-        let found = |name: &str| Some((name.to_owned(), session.account(name).ok()?));
+        let found = |name: &str| {
+            let name = session.key_name(name).ok()?;
+            Some((name.to_owned(), session.account(name).ok()?))
+        };
         let mut voters: Vec<_> = [NODE_KEY, OPERATOR_KEY]
             .into_iter()
             .filter_map(found)

@@ -10,7 +10,6 @@ mod region;
 mod reporter;
 mod scratch;
 mod screen;
-mod source;
 mod test_network;
 
 use std::path::Path;
@@ -27,7 +26,6 @@ pub(crate) use self::launch::Launch;
 use mesh30k_home::config::datadir::NETWORK_FILE;
 use mesh30k_publisher::seat_token::SeatToken;
 
-use self::source::Source;
 use super::node::NodeArgs;
 use super::node::timekeeping::dir_before_restart;
 use crate::claim;
@@ -35,6 +33,7 @@ use crate::damage;
 use crate::diagnosis::checks;
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
+use crate::network_source::Source;
 use crate::node_dir::NodeDir;
 use crate::output::note;
 use crate::render::Output;

@@ -1,9 +1,10 @@
-//! `mesh30k network`: creates and renews the signed network file of a public network.
+//! `mesh30k network`: adds networks, and creates and renews the signed file of a public one.
 //!
 //! The founders do not need to meet or share secrets: they exchange only files with public keys and
 //! signatures. A test network needs only one founder; `test_network` builds its genesis, and
 //! `publisher` serves its file.
 
+mod add;
 pub(crate) mod checkpoint;
 mod founding;
 mod introduction;
@@ -35,15 +36,16 @@ use crate::output::note;
 use crate::parameter_values;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
+use crate::web_url::WebUrl;
 use crate::when::{DAY_MS, When};
 
 /// Default time for which an edition of the network file is valid.
 const EDITION_MS: u64 = 30 * DAY_MS;
 
-/// List your networks; create a public one, and renew its file.
+/// Add and list networks; create a public one, and renew its file.
 #[derive(Subcommand)]
 pub(crate) enum Network {
-    /// List the networks in which you have a node on this machine.
+    /// List the networks that you have added, or have a node in.
     #[command(after_help = "Example: mesh30k network list")]
     List,
     /// Create a public test network that you run alone, and run its first node.
@@ -56,14 +58,28 @@ pub(crate) enum Network {
             --treasury-limit 20000"
     )]
     Init(Init),
-    /// Add founders and bootstrap nodes from their introduction files.
-    #[command(after_help = "Example: mesh30k network add network.json ana.json dan.json")]
+    /// Add a public network, to use it without a node; or add founders to a network file.
+    ///
+    /// With a name and a URL, wallet, governance and freeze commands then use the network's
+    /// gateways, and verify their answers. Repeat the command to add another gateway.
+    ///
+    /// With a network file and introduction files, it adds their founders and bootstrap nodes.
+    #[command(after_help = "Examples:\n  \
+        mesh30k network add harbour https://testnet.example.org/\n  \
+        mesh30k network add network.json ana.json dan.json")]
     Add {
-        /// The network file.
+        /// Your name for the network, or the network file.
+        #[arg(value_name = "NAME|FILE")]
         file: PathBuf,
-        /// Files created by `network introduce`.
-        #[arg(required = true)]
+        /// The URL that `join` takes, or files created by `network introduce`.
+        #[arg(required = true, value_name = "URL|INTRODUCTION")]
         introductions: Vec<PathBuf>,
+    },
+    /// Forget a network that you have added; your keys stay.
+    #[command(after_help = "Example: mesh30k network remove harbour")]
+    Remove {
+        /// The name that you gave to `network add`.
+        name: String,
     },
     /// Sign a network file as one of its operators.
     #[command(after_help = "Example: mesh30k network sign network.json --key ana")]
@@ -175,13 +191,11 @@ impl Network {
             Self::Add {
                 file,
                 introductions,
-            } => edit(&file, |network, _| {
-                for path in &introductions {
-                    let added = founding::add(network, &Introduction::read(path)?);
-                    added.with_context(|| format!("cannot add {}", path.display()))?;
-                }
-                Ok(())
-            }),
+            } => match only_url(&introductions)? {
+                Some(url) => add::add(session, &file.to_string_lossy(), url, now),
+                None => add_founders(&file, &introductions),
+            },
+            Self::Remove { name } => add::remove(&name),
             Self::Sign { file, key, no_node } => sign(session, &file, &key, no_node),
             Self::Check { file, has, after } => check(&file, &has, after.as_deref(), now),
             Self::Show { file } => Ok(show::whole(&NetworkFile::read(&file)?)),
@@ -190,6 +204,25 @@ impl Network {
             }),
         }
     }
+}
+
+/// Returns the argument if there is just one, and it is a URL. No introduction file is one.
+fn only_url(arguments: &[PathBuf]) -> Result<Option<&str>> {
+    let [argument] = arguments else {
+        return Ok(None);
+    };
+    let text = argument.to_str().unwrap_or_default();
+    Ok(WebUrl::parse(text)?.map(|_| text))
+}
+
+fn add_founders(file: &Path, introductions: &[PathBuf]) -> Result<Output> {
+    edit(file, |network, _| {
+        for path in introductions {
+            let added = founding::add(network, &Introduction::read(path)?);
+            added.with_context(|| format!("cannot add {}", path.display()))?;
+        }
+        Ok(())
+    })
 }
 
 impl Init {

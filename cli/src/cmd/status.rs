@@ -1,5 +1,6 @@
 //! `mesh30k status`: prints alerts and a one-screen summary of the node and the mesh.
 
+mod network;
 mod watch;
 
 use std::time::Duration;
@@ -72,6 +73,9 @@ impl Status {
         }
 
         let client = session.client()?;
+        if client.is_gateway() {
+            return network::show(&client);
+        }
         let json_session = session.clone();
         let mut out = Output::lazy(move || {
             let mut status = client.status()?;

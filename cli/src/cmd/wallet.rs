@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use mesh30k_api::accounts::{AccountFunds, AccountRow};
+use mesh30k_api::explorer::Page;
 use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_client::transaction_file::describe;
@@ -179,7 +180,7 @@ struct Balance<'a> {
     #[serde(flatten)]
     row: &'a AccountRow,
     #[serde(flatten)]
-    funds: AccountFunds,
+    funds: Option<AccountFunds>,
     /// The transactions that this user has sent, and that may still take effect.
     pending: Vec<TxId>,
 }
@@ -188,7 +189,11 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;
     let client = session.client()?;
     let row = client.account(&account)?;
-    let funds = client.call(routes::ACCOUNT_FUNDS.at(&account))?;
+    // Finding the locked funds takes a search, which no gateway can prove.
+    let funds = match client.is_gateway() {
+        true => None,
+        false => Some(client.call(routes::ACCOUNT_FUNDS.at(&account))?),
+    };
     let pending = session.pending(account)?;
 
     let mut out = Output::new(&Balance {
@@ -201,8 +206,8 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
         row.account, row.balance_uftns, row.height
     ));
 
-    let tabs = funds.tabs.unwrap_or_default();
-    let funds = funds.on_ledger;
+    let tabs = funds.and_then(|funds| funds.tabs).unwrap_or_default();
+    let funds = funds.map(|funds| funds.on_ledger).unwrap_or_default();
     for (amount, what) in [
         (row.staked_uftns, "staked"),
         (funds.escrows_uftns, "locked in escrows"),
@@ -242,6 +247,7 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
     if funds.is_partial {
         out.note("The ledger has too many open payments to search, so more may be locked or owed.");
     }
+    session.link(&mut out, Page::Account(account));
     Ok(out)
 }
 
@@ -258,6 +264,7 @@ fn send(session: &Session, key: &str, transfer: Transfer) -> Result<Output> {
         row.id
     ));
     explain_fee(session, &row, &mut out);
+    session.link(&mut out, Page::Transaction(row.id));
     Ok(out)
 }
 

@@ -47,7 +47,7 @@ impl Session {
         let Some(Repeat::Key(idempotency_key)) = &self.repeat else {
             return Ok(false);
         };
-        let genesis = self.client()?.status()?.genesis;
+        let genesis = self.client()?.head()?.context.genesis;
         Ok(journal(genesis, self.sender(key)?.0)?.has_key(idempotency_key, op)?)
     }
 
@@ -57,7 +57,7 @@ impl Session {
             return Ok(Vec::new());
         }
         let client = self.client()?;
-        Ok(journal(client.status()?.genesis, account)?.pending(&client)?)
+        Ok(journal(client.head()?.context.genesis, account)?.pending(&client)?)
     }
 }
 

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use mesh30k_client::wallet::Wallet;
 
 use super::Session;
+use crate::added_network::AddedNetwork;
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
 use crate::networks::{self, KnownNode};
@@ -22,12 +23,21 @@ impl Session {
         };
         let conflict = "--network and --api both select a node; remove one, or unset MESH30K_API";
         ensure!(self.api().is_none(), UsageError(conflict.into()));
+        // A damaged network is not listed, but the user must still be able to select it.
+        if AddedNetwork::names()?
+            .iter()
+            .any(|added| networks::is_named(*added, name))
+        {
+            return Ok(());
+        }
         networks::check_exists(&self.known_nodes(), name)
     }
 
     /// Fails if a command that signs would have to guess its network.
     pub(super) fn check_network_is_unambiguous(&self) -> Result<()> {
-        let running = JoinedNode::running().count() + usize::from(self.has_testnet());
+        let running = JoinedNode::running().count()
+            + usize::from(self.has_testnet())
+            + AddedNetwork::names()?.len();
         if self.api().is_some() || running < 2 {
             return Ok(());
         }

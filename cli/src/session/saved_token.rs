@@ -74,7 +74,7 @@ impl SavedToken {
     }
 
     /// Loads the saved token, if there is one. A user without a home directory has none.
-    fn load() -> Result<Option<Self>> {
+    pub(super) fn load() -> Result<Option<Self>> {
         let Ok(dir) = data_home() else {
             return Ok(None);
         };

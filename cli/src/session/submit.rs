@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use mesh30k_api::explorer::Page;
 use mesh30k_api::transactions::{DryRunRow, TransactionRow};
 use mesh30k_client::journal::Repeat;
 use mesh30k_client::transaction_file::{DraftOptions, OpenFiles, TransactionFile};
@@ -62,8 +63,13 @@ impl Session {
     /// already emitted.
     pub(crate) fn submit(&self, key: &str, op: Operation) -> Result<Option<TransactionRow>> {
         self.check_network_is_unambiguous()?;
+        let key = self.key_name(key)?;
         match &self.mode {
             WriteMode::Send => {
+                // Once it is signed, no gateway can prove that it was refused.
+                if self.gateway_client()?.is_some() {
+                    self.check_would_succeed(key, &op)?;
+                }
                 self.warn_of_open_files(key)?;
                 let wallet = self.wallet(key)?;
                 Self::announce_signer(&wallet, key)?;
@@ -97,6 +103,7 @@ impl Session {
             "{what}{made}: final in block {}",
             or_dash(row.height)
         ));
+        self.link(&mut out, Page::Transaction(row.id));
         Ok(out)
     }
 
@@ -117,7 +124,15 @@ impl Session {
     /// Fails if `op` is about to be sent and the ledger would reject it, so that it costs no fee.
     pub(crate) fn refuse_if_rejected(&self, key: &str, op: &Operation) -> Result<()> {
         self.check_network_is_unambiguous()?;
-        if self.mode == WriteMode::Send && !self.is_repetition(key, op)? {
+        // Through gateways, `submit` checks every operation.
+        if self.mode == WriteMode::Send && self.gateway_client()?.is_none() {
+            self.check_would_succeed(key, op)?;
+        }
+        Ok(())
+    }
+
+    fn check_would_succeed(&self, key: &str, op: &Operation) -> Result<()> {
+        if !self.is_repetition(key, op)? {
             let (_, row) = self.simulate(key, op)?;
             ensure!(
                 row.succeeded,

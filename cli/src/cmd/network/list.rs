@@ -8,13 +8,16 @@ pub(super) fn list(session: &Session) -> Output {
     let mut out = Output::new(&nodes);
     if nodes.is_empty() {
         out.hint(
-            "You have no node on this machine. Start one with `mesh30k init` or `mesh30k join`.",
+            "You have no node on this machine. Start one with `mesh30k init` or `mesh30k join`, or \
+             use a public network without one: `mesh30k network add NAME URL`.",
         );
         return out;
     }
 
     let rows = nodes.iter().map(|node| {
-        let state = if node.is_running {
+        let state = if node.is_gateway {
+            "none (gateway)"
+        } else if node.is_running {
             "running"
         } else {
             "stopped"

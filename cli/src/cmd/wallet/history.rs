@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use mesh30k_api::accounts::{HistoryPage, HistoryQuery, HistoryRow, ReleasedWork};
+use mesh30k_api::explorer::Page;
 use mesh30k_api::routes;
 use mesh30k_ledger::movement::Reason;
 use mesh30k_ledger::types::{AccountId, Height, Uftns};
@@ -13,18 +14,25 @@ use crate::session::{Names, Session};
 pub(super) fn show(session: &Session, account: &str, limit: usize) -> Result<Output> {
     let account = session.account(account)?;
     let history = fetch(session, &account, limit)?;
-    let mut out = Output::new(&history);
-
     let names = session.names();
     let mut rows: Vec<Vec<String>> = history.rows.iter().map(|row| cells(row, &names)).collect();
-    rows.push(vec![
-        String::new(),
-        String::new(),
-        history.opening_balance_uftns.to_string(),
-        "opening balance".to_owned(),
-        String::new(),
-        String::new(),
-    ]);
+
+    // No gateway can prove a past balance.
+    let mut json = serde_json::to_value(&history)?;
+    if session.client()?.is_gateway() {
+        json["opening_balance_uftns"].take();
+    } else {
+        rows.push(vec![
+            String::new(),
+            String::new(),
+            history.opening_balance_uftns.to_string(),
+            "opening balance".to_owned(),
+            String::new(),
+            String::new(),
+        ]);
+    }
+
+    let mut out = Output::new(&json);
     let headings = [
         "block",
         "amount",
@@ -35,6 +43,7 @@ pub(super) fn show(session: &Session, account: &str, limit: usize) -> Result<Out
     ];
     out.table(&headings, &[0, 1, 2], rows);
 
+    session.link(&mut out, Page::Account(account));
     if history.next.is_some() {
         out.hint("To list older rows, raise --limit.");
     }

@@ -1,7 +1,9 @@
 //! `mesh30k wallet show`: a transaction's status and, once it is final, its content.
 
 use anyhow::{Result, anyhow};
+use mesh30k_api::explorer::Page;
 use mesh30k_api::transactions::TransactionRow;
+use mesh30k_client::gateway::UNPROVED;
 use mesh30k_client::transaction_file::describe;
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{TimeMs, TxId};
@@ -38,6 +40,10 @@ pub(super) fn show(session: &Session, id: TxId) -> Result<Output> {
             "transaction {id} is unknown to this node; `mesh30k doctor transaction {id}` lists the \
              possible reasons"
         )),
+        _ if row.status == UNPROVED => out.fail(anyhow!(
+            "a gateway says that transaction {id} is final, but none proves it; if its block was \
+             pruned, add the gateway of an archive node"
+        )),
         _ => out.line(format!("{id}: {}, not final yet", row.status)),
     }
 
@@ -46,6 +52,7 @@ pub(super) fn show(session: &Session, id: TxId) -> Result<Output> {
         out.lines(describe(&tx.op));
         out.line(format!("  from: {}", tx.account));
         out.line(format!("  time: {}", receipt.finality.header.time));
+        session.link(&mut out, Page::Transaction(id));
     }
     Ok(out)
 }

@@ -19,7 +19,7 @@ const BUILT_IN: Option<&str> = option_env!("MESH30K_NETWORKS");
 const FINGERPRINT_DIGITS: usize = 40;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Source {
+pub(crate) enum Source {
     File(PathBuf),
     Url {
         address: Url,
@@ -30,7 +30,7 @@ pub(super) enum Source {
 
 impl Source {
     /// Resolves the command-line argument. Without one, returns the first built-in network.
-    pub(super) fn named(argument: Option<&str>) -> Result<Self, UsageError> {
+    pub(crate) fn named(argument: Option<&str>) -> Result<Self, UsageError> {
         Self::among(BUILT_IN.unwrap_or_default(), argument)
     }
 
@@ -75,7 +75,7 @@ impl Source {
 
     /// Returns whether the file is fetched without TLS and without a fingerprint. An on-path
     /// attacker could replace such a file.
-    pub(super) fn is_unprotected(&self) -> bool {
+    pub(crate) fn is_unprotected(&self) -> bool {
         matches!(self, Self::Url { address, fingerprint: None } if address.scheme() != "https")
     }
 
@@ -101,7 +101,7 @@ impl Source {
     }
 
     /// Reads and parses the network file without verifying its signatures.
-    pub(super) fn read(&self) -> Result<NetworkFile> {
+    pub(crate) fn read(&self) -> Result<NetworkFile> {
         let (text, place) = match self {
             Self::File(path) => (
                 mesh30k_text::read(path, NetworkFile::BYTES_MAX)?,
