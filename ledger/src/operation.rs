@@ -133,6 +133,8 @@ operations! {
 
     validators::readiness::SignalReady(_), "signal ready", 20 => ReadinessSignalled;
     validators::leave::GiveUpSeat(_), "give up seat", 20 => SeatGivenUp;
+
+    topology::profile::SetProfile(_), "set profile", 10 => ProfileSet;
 }
 
 impl Operation {

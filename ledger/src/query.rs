@@ -60,6 +60,7 @@ use crate::features::topology::{
 use crate::features::validators::EpochRecord;
 use crate::fees::BaseFee;
 use crate::finality::{SigningSlot, ValidatorSet};
+use crate::operation::NodeProfile;
 use crate::operators::Operators;
 use crate::parameters::{Parameter, Parameters};
 use crate::records::{Account, Globals, Lane, LeapTotal, Regions, Tip, Totals};
@@ -256,6 +257,11 @@ lookups! {
     vote(id: ProposalId, voter: &AccountId) -> VoteRecord = VoteRecord::key(id, voter);
     /// Looks up a node.
     node(id: NodeId) -> NodeRecord = NodeRecord::key(id);
+    /// Looks up the name and the contact that a node has published.
+    node_profile(node: NodeId) -> NodeProfile = index::profile(node);
+    /// Looks up when a node registered. Only a public network records it, from protocol version 3,
+    /// and not for its genesis nodes.
+    join_time(node: NodeId) -> TimeMs = index::join_time(node);
     /// Looks up a node's declared hardware.
     hardware(node: NodeId) -> Hardware = index::hardware(node);
     /// Looks up a node's attested grid zone.
@@ -313,6 +319,17 @@ pub fn bonds(
 /// Returns all nodes, ordered by id.
 pub fn nodes(state: State<'_>) -> Answer<Vec<NodeRecord>> {
     list(state, NodeRecord::PREFIX, &[], LIST_MAX)
+}
+
+/// Returns up to `limit` nodes ordered by id, starting at `from`.
+pub fn nodes_from(state: State<'_>, from: NodeId, limit: usize) -> Answer<Vec<NodeRecord>> {
+    list(state, NodeRecord::PREFIX, &NodeRecord::key(from), limit)
+}
+
+/// Returns up to `limit` nodes whose published names begin with `start`, ordered by name. The case
+/// of ASCII letters is ignored.
+pub fn nodes_named(state: State<'_>, start: &str, limit: usize) -> Answer<Vec<NodeId>> {
+    list(state, &index::names_from(start), &[], limit)
 }
 
 /// Returns up to `limit` agents ordered by id, starting at `from`.

@@ -313,9 +313,9 @@ rejections! {
         78 "node_unreachable" NodeUnreachable(node: NodeId)
             => "no validator could connect to node {node}; \
                 open its port, and the node will update the ledger automatically";
-        /// The title of a proposal or listing contains a control character.
+        /// A title, or a node's name or contact, contains a control character.
         79 "control_in_title" ControlInTitle(character: u32)
-            => "the title contains the control character U+{character:04X}; use one line of plain \
+            => "the text contains the control character U+{character:04X}; use one line of plain \
                 text";
         /// The receipt asks more than the escrow pays for one part.
         81 "price_above_limit" PriceAboveLimit { price: Uftns, limit: Uftns }

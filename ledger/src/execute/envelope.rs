@@ -145,11 +145,14 @@ pub(crate) fn authorize(
     let tx = &signed.tx;
     let is_command = tx.op.needs_operators();
 
-    // Nodes of an earlier release could not decode a block with this proposal.
+    // Nodes of an earlier release could not decode a block with these operations.
     if let Operation::Propose(propose) = &tx.op
         && let ProposalKind::Standby(_) = propose.kind
     {
         upgrades::protocol(working)?.must_have(upgrades::STANDBYS)?;
+    }
+    if let Operation::SetProfile(_) = &tx.op {
+        upgrades::protocol(working)?.must_have(upgrades::PROFILES)?;
     }
 
     if working.kind().is_membership_closed() && !is_command {

@@ -65,6 +65,8 @@ tagged_enum! {
         80 LostVoters => "the number of lost voters";
         81 Voters => "the number of nodes that can vote in the sector";
         90 Runs => "the number of runs (1 in a receipt that names an input or an output)";
+        120 NodeName => "the length of the node's name in bytes";
+        121 Contact => "the length of the contact in bytes";
     }
 }
 
@@ -163,6 +165,7 @@ tagged_enum! {
         80 VolunteerSet => "the ledger already records this choice about serving as a hub";
         81 SectorReseated => "the sector's Raft group is in another generation; report on its \
             current voters";
+        120 ProfileSet => "the node already has this name and contact";
     }
 }
 

@@ -36,6 +36,8 @@ pub fn plain_line(text: &str) -> String {
 
 /// Matches control characters, line breaks, bidirectional marks and zero-width characters. Joiners
 /// are allowed, because several scripts need them.
+///
+/// The ledger rejects a node profile with one of these, so a change needs a new protocol version.
 pub fn is_unprintable(letter: char) -> bool {
     letter.is_control()
         || matches!(

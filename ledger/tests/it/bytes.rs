@@ -376,6 +376,7 @@ fn declarations() -> Vec<(&'static str, Operation)> {
         ),
         ("give_up_seat", crate::readiness::LEAVE),
         ("update_agents", crate::update_agents::update(&[52], true)),
+        ("set_profile", crate::profiles::set("a", "bc")),
     ]
 }
 

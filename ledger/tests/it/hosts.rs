@@ -3,6 +3,7 @@
 
 use crate::common::{World, agents, alice, genesis, id_of, key, node_registration, register};
 use mesh30k_ledger::features::topology::{NodeRecord, PROVEN_DAYS, SectorDigests, SectorRecord};
+use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::{
     AttestSector, ChangeAddresses, Effect, Operation, SectorAttested, Transfer,
 };
@@ -17,7 +18,10 @@ const SECTOR: SectorId = SectorId(0);
 /// Returns a ledger in which nodes 1 to 4 (from genesis) and the new node 5 each host 5 agents in
 /// sector 0. The cluster size is 10.
 fn world() -> World {
-    let mut genesis = genesis();
+    world_of(genesis())
+}
+
+pub fn world_of(mut genesis: Genesis) -> World {
     genesis.parameters.set(Parameter::ClusterSize, 10);
     let mut world = World::of(genesis);
     for n in 1..=4_u16 {

@@ -1,4 +1,4 @@
-//! Secondary indexes from account id and peer id to node id, and the index of volunteers.
+//! Secondary indexes from account id, peer id and name to node id, and the index of volunteers.
 
 use crate::state::keyspace::key;
 use crate::types::{AccountId, NodeId};
@@ -18,6 +18,12 @@ pub(crate) const ZONE: &[u8] = b"tz";
 pub(crate) const VOLUNTEERS: &[u8] = b"tV";
 /// Each demoted node, with the day on which its demotion ends, in days since 1970.
 pub(crate) const DEMOTIONS: &[u8] = b"tD";
+/// Each node's [`NodeProfile`](super::profile::NodeProfile), if it has published one.
+pub(crate) const PROFILES: &[u8] = b"tP";
+/// The nodes that have published a name, ordered by that name with ASCII letters in lower case.
+pub(crate) const NODE_OF_NAME: &[u8] = b"tN";
+/// The block time at which each node registered. It is stored from protocol version 3.
+pub(crate) const JOIN_TIMES: &[u8] = b"tJ";
 
 /// Each `(is_proven, is_demoted)` group in the index of volunteers.
 pub(super) const VOLUNTEER_GROUPS: [(bool, bool); 4] =
@@ -58,4 +64,23 @@ pub(crate) fn hardware(node: NodeId) -> Vec<u8> {
 
 pub(crate) fn zone(node: NodeId) -> Vec<u8> {
     key(ZONE, &[&node.0.to_be_bytes()])
+}
+
+pub(crate) fn profile(node: NodeId) -> Vec<u8> {
+    key(PROFILES, &[&node.0.to_be_bytes()])
+}
+
+/// Returns the key prefix of the nodes whose names begin with `start`.
+pub(crate) fn names_from(start: &str) -> Vec<u8> {
+    // Unicode's case rules change between versions of Rust, so they cannot be consensus rules.
+    key(NODE_OF_NAME, &[start.to_ascii_lowercase().as_bytes()])
+}
+
+/// A name contains no zero byte, so a name sorts before the longer names that begin with it.
+pub(super) fn node_of_name(name: &str, node: NodeId) -> Vec<u8> {
+    key(&names_from(name), &[&[0], &node.0.to_be_bytes()])
+}
+
+pub(crate) fn join_time(node: NodeId) -> Vec<u8> {
+    key(JOIN_TIMES, &[&node.0.to_be_bytes()])
 }

@@ -3,6 +3,7 @@
 
 use super::{
     AgentRecord, ClusterRecord, NodeRecord, RetiredHostKeys, SectorRecord, index, placement,
+    profile,
 };
 use crate::features::grants;
 use crate::types::{AgentId, NodeId};
@@ -45,7 +46,9 @@ pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
     grants::close(working, &node.account)?;
     working.remove(index::node_of_transport(&node.transport_key));
     working.remove(index::node_of_account(&node.account));
+    profile::take_profile(working, id)?;
     let node_keys = [
+        index::join_time(id),
         index::hardware(id),
         index::zone(id),
         index::demotion(id),

@@ -10,6 +10,7 @@ pub(crate) mod leave;
 pub(crate) mod lost_sector;
 mod lost_sector_record;
 mod placement;
+pub(crate) mod profile;
 mod records;
 pub(crate) mod register_host;
 mod registration;

@@ -9,8 +9,8 @@ use super::{
     AgentRange, AgentRecord, AgentRegistration, NodeRecord, PROVEN_DAYS, Service,
     SignedRegistration, placement, service, sponsorship,
 };
-use crate::features::grants;
 use crate::features::topology::index;
+use crate::features::{grants, upgrades};
 use crate::movement::Reason;
 use crate::parameters::Parameter;
 use crate::rejection::{Field, Limit, Rejection, within};
@@ -246,6 +246,14 @@ pub(crate) fn create_node(
         working.write(key, &id);
     }
     working.globals_mut().counters.next_node = id.next();
+
+    // A private mesh has the time in the member's record.
+    if !working.kind().is_membership_closed()
+        && upgrades::protocol(working)?.version >= upgrades::PROFILES
+    {
+        let now = working.now;
+        working.write(index::join_time(id), &now);
+    }
 
     let is_reachable = !registration.addresses.is_empty() && trusts_addresses;
     let is_volunteer = registration.is_volunteer;

@@ -19,6 +19,8 @@ pub const NEWEST_VERSION: u64 = 3;
 pub(crate) const PLAIN_TITLES: u64 = 2;
 /// The first version that has standby validators.
 pub(crate) const STANDBYS: u64 = 3;
+/// The first version that stores the profiles and the join times of nodes.
+pub(crate) const PROFILES: u64 = 3;
 
 pub(crate) fn protocol(working: &WorkingState<'_>) -> Result<ProtocolRecord, StateError> {
     working.must_read(ProtocolRecord::KEY)

@@ -1,7 +1,8 @@
 //! Describes a transaction for the person who signs it. Every field of the operation is shown.
 
 use mesh30k_ledger::operation::{
-    BatchTransfer, Bond, Freeze, Operation, Propose, Thaw, Transfer, TransferItem, Unbond, Vote,
+    BatchTransfer, Bond, Freeze, NodeProfile, Operation, Propose, SetProfile, Thaw, Transfer,
+    TransferItem, Unbond, Vote,
 };
 use mesh30k_ledger::types::{Uftns, visible};
 use serde_json::{Value, json};
@@ -60,6 +61,12 @@ fn lines(op: &Operation) -> Vec<String> {
         Operation::Unbond(Unbond { role, amount }) => {
             (format!("Unbond {amount} as {role}"), Vec::new())
         }
+        Operation::SetProfile(SetProfile {
+            profile: NodeProfile { name, contact },
+        }) => (
+            "Replace the public name and contact of the account's node".to_owned(),
+            vec![format!("  name: {name}"), format!("  contact: {contact}")],
+        ),
         Operation::Vote(Vote {
             proposal,
             choice,

@@ -156,6 +156,7 @@ const fn of_effect(effect: &Effect) -> &'static str {
         Effect::ReadinessSignalled(_) | Effect::SeatGivenUp(_) => {
             panic!("the driver changes no seats; see `readiness`")
         }
+        Effect::ProfileSet(_) => panic!("the driver runs protocol version 1; see `profiles`"),
         Effect::AgentsUpdated(_) => panic!("the driver attaches no agents; see `update_agents`"),
         Effect::Volunteered(_) | Effect::LostSectorReported(_) => {
             panic!("the driver changes no hubs; see `hubs`")

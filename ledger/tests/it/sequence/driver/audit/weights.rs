@@ -31,7 +31,7 @@ pub(super) fn weight(op: &Operation) -> i128 {
         Operation::WithdrawProposal(_)
         | Operation::CancelProposal(_)
         | Operation::EnactProposal(_) => 20,
-        Operation::ReportCanary(_) | Operation::Volunteer(_) => 10,
+        Operation::ReportCanary(_) | Operation::Volunteer(_) | Operation::SetProfile(_) => 10,
         Operation::ReportLostSector(_) => 30,
         Operation::RevokeInvitation(_)
         | Operation::ClaimFaucet(_)
