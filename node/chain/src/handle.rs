@@ -17,6 +17,7 @@ use crate::role::ConsensusRole;
 use crate::transactions::Transactions;
 use crate::transactions::submission_queue::SubmissionQueue;
 use crate::trust::ChainTrust;
+use crate::validator::signing_records::SigningRecords;
 use crate::wallet::NodeWallet;
 
 /// The parts of this node's ledger. Each part is cheap to clone, so code that needs only one holds
@@ -68,7 +69,11 @@ impl LedgerHandle {
             validator_key,
         } = inputs;
 
-        let role = ConsensusRole::new(disk.clone());
+        let signing_records = SigningRecords::load(reader.store()).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the signing records; counting from zero");
+            SigningRecords::default()
+        });
+        let role = ConsensusRole::new(disk.clone(), signing_records);
         let halt_state = HaltState::new(dir);
         let transactions = Transactions::new(
             reader.clone(),

@@ -19,6 +19,7 @@ use crate::halt::HaltState;
 use crate::reader::{FinalBlockTip, LedgerReader};
 use crate::role::ConsensusRole;
 use crate::transactions::Transactions;
+use crate::validator::signing_records::SigningCounts;
 
 /// The current status of the chain on this node.
 #[derive(Clone, Debug)]
@@ -237,6 +238,12 @@ impl ChainHealth {
             Some(side) if self.0.silent.load().is_none() => side.vote_tracker().streak(validator),
             _ => self.0.role.certified_votes().streak(validator),
         }
+    }
+
+    /// Returns all blocks that `validator` has signed and missed, or `None` if this node has never
+    /// seen it as a validator.
+    pub fn signing_counts(&self, validator: NodeId) -> Option<SigningCounts> {
+        self.0.role.signing_records().of(validator)
     }
 
     /// Returns the validators that have signed no recent certificate. That alone is no fault,

@@ -84,6 +84,7 @@ pub use sync::snapshot_trust::is_known_operator;
 pub use transactions::sponsor::{DIFFICULTY_FACTOR_MAX, Puzzle, Solution};
 pub use transactions::{SubmitError, Transactions, TxStatus};
 pub use trust::ChainTrust;
+pub use validator::signing_records::SigningCounts;
 pub use wallet::{Executed, NodeWallet, NonceReservation, VALIDITY_MS, WalletError};
 pub use wire::{
     Announced, Announcement, Blocks, GetBlocks, GetBranch, GetCandidate, GetChunk, GetManifest,

@@ -86,6 +86,7 @@ impl Replication {
         self.0.role.set_last_proposer(stored.block.header.proposer);
         let validators = self.0.reader.shared_roster().validators();
         self.0.role.on_certificate(&stored.certificate, &validators);
+        self.0.role.signing_records().save(self.0.reader.store());
         self.follow_topology(changes);
 
         let header = stored.block.header;

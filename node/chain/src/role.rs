@@ -16,6 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::validator::missed_votes::MissedVoteTracker;
+use crate::validator::signing_records::SigningRecords;
 
 /// The state that exists only on a validator.
 pub(crate) struct ValidatorSide {
@@ -58,14 +59,16 @@ struct Inner {
     proposer: AtomicU64,
     /// The votes that are missing from this epoch's certificates.
     certified_votes: Mutex<MissedVoteTracker>,
+    signing_records: Mutex<SigningRecords>,
 }
 
 impl ConsensusRole {
-    pub(crate) fn new(disk: DiskHandle) -> Self {
+    pub(crate) fn new(disk: DiskHandle, signing_records: SigningRecords) -> Self {
         Self(Arc::new(Inner {
             validator: watch::Sender::new(None),
             proposer: AtomicU64::new(0),
             certified_votes: Mutex::default(),
+            signing_records: Mutex::new(signing_records),
             disk,
         }))
     }
@@ -91,13 +94,27 @@ impl ConsensusRole {
         self.0.certified_votes.lock()
     }
 
+    pub(crate) fn signing_records(&self) -> MutexGuard<'_, SigningRecords> {
+        self.0.signing_records.lock()
+    }
+
     /// Records which of the validators have signed a final block.
     pub(crate) fn on_certificate(&self, certificate: &Certificate, validators: &BTreeSet<NodeId>) {
-        let mut tracker = self.certified_votes();
-        tracker.on_final(clock::monotonic(), validators.iter().copied());
-        for signed in &certificate.signatures {
-            tracker.on_vote(signed.node);
+        let now = clock::monotonic();
+        let signers = certificate.signatures.iter().map(|signed| signed.node);
+
+        let mut certified = self.certified_votes();
+        certified.on_final(now, validators.iter().copied());
+        for node in signers.clone() {
+            certified.on_vote(node);
         }
+        drop(certified);
+
+        let side = self.validator();
+        let all_votes = side.as_ref().map(|side| side.vote_tracker());
+        let mut records = self.signing_records();
+        records.on_final(now, certificate.height, validators, signers);
+        records.count_missed(now, all_votes.as_deref());
     }
 
     /// Sets the validator core's read-only mode. Has no effect on an observer, which checks the

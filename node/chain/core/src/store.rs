@@ -10,6 +10,7 @@ mod copy;
 pub(crate) mod export;
 mod history;
 mod index;
+pub(crate) mod outline;
 mod pruning;
 mod recovery;
 mod set_changes;
@@ -38,11 +39,12 @@ use mesh30k_ledger::state::{ChangeSet, Entry, Overlay, StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Height, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use self::state_cache::{RECORDS_BYTES, StateCache};
 use crate::restart::{SignedRestart, SignedStatement};
 use index::index_entries;
+use outline::put_outline;
 use set_changes::put_set_change;
 use undo::Undo;
 
@@ -71,6 +73,8 @@ const RESTART_KEY: &[u8] = b"ledger/restart";
 const RESTART_BYTES_MAX: usize = 256 * 1_024 * 1_024;
 /// The freezes and thaws that this node holds until a block records them.
 const COMMANDS_KEY: &[u8] = b"ledger/pending-commands";
+/// The signed and missed blocks of each validator, as this node has counted them.
+const SIGNING_RECORDS_KEY: &[u8] = b"ledger/signing-records";
 /// Number of state entries per scan.
 const STATE_PAGE: usize = 2_048;
 
@@ -127,6 +131,8 @@ pub struct LedgerStore {
     growth_bytes: Arc<AtomicI64>,
     /// Size of `Table::Blocks` when the store was opened. Measured lazily by pruning.
     opening_bytes: Arc<OnceLock<i64>>,
+    /// The signing records that the next commit stores.
+    staged_signing_records: Arc<Mutex<Option<Vec<u8>>>>,
 }
 
 impl LedgerStore {
@@ -143,6 +149,7 @@ impl LedgerStore {
             retained_bytes_max: u64::MAX,
             growth_bytes: Arc::default(),
             opening_bytes: Arc::default(),
+            staged_signing_records: Arc::default(),
         }
     }
 
@@ -263,6 +270,10 @@ impl LedgerStore {
             &mut batch,
             &FinalTip::of(&block.stored.block.header, &block.stored.certificate),
         );
+
+        if let Some(records) = self.staged_signing_records.lock().take() {
+            batch.put(Table::Misc, SIGNING_RECORDS_KEY.to_vec(), records);
+        }
 
         if ends_epoch(block.changes) {
             // The next epoch has its own Raft group, whose log starts with the next block.
@@ -411,6 +422,17 @@ impl LedgerStore {
             return Ok(Vec::new());
         };
         decode(&bytes, bytes.len()).map_err(|error| corrupt("the pending commands", &error))
+    }
+
+    /// Adds the encoded signing records to the next block's commit, so that they need no write of
+    /// their own.
+    pub fn stage_signing_records(&self, records: Vec<u8>) {
+        *self.staged_signing_records.lock() = Some(records);
+    }
+
+    /// Returns the signing records that a commit has stored.
+    pub fn signing_records(&self) -> Result<Option<Vec<u8>>, StoreError> {
+        self.kv.get(Table::Misc, SIGNING_RECORDS_KEY)
     }
 
     /// Stores this validator's recovery statement.
@@ -580,7 +602,9 @@ fn put_position(batch: &mut WriteBatch, position: LogPosition) {
 
 fn put_block(batch: &mut WriteBatch, stored: &StoredBlock, transactions: &[TxId]) {
     let height = stored.block.header.height;
-    batch.put(Table::Blocks, block_key(height), encode(stored));
+    let bytes = encode(stored);
+    put_outline(batch, stored, bytes.len());
+    batch.put(Table::Blocks, block_key(height), bytes);
 
     let mut entries = Vec::new();
     for (index, (id, signed)) in transactions

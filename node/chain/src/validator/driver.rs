@@ -181,6 +181,8 @@ impl ValidatorDriver {
         match notice {
             ValidatorNotice::TooLate => {}
             ValidatorNotice::Vote(vote) => {
+                let role = self.ledger.role();
+                role.signing_records().on_vote(from, vote.vote.height);
                 self.shared
                     .core()
                     .push(|tracker| tracker.on_vote(now(), from, *vote));
@@ -221,6 +223,8 @@ impl ValidatorDriver {
         match effect {
             Effect::SendVote(signed) => {
                 self.voted_height = signed.vote.height;
+                let role = self.ledger.role();
+                role.signing_records().on_vote(self.me, self.voted_height);
                 self.broadcast(&ValidatorNotice::Vote(signed));
             }
             Effect::Finalized(finalized) => {

@@ -5,3 +5,4 @@ mod agreement;
 mod censorship;
 pub(crate) mod driver;
 pub(crate) mod missed_votes;
+pub(crate) mod signing_records;

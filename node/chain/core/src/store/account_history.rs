@@ -20,8 +20,9 @@ use mesh30k_ledger::types::{AccountId, Height, Uftns};
 use super::archive::ArchivedStep;
 use super::carbon::bad_state;
 use super::index::{ACCOUNT_PREFIX, AUTOMATIC_PREFIX, history_key, history_place};
+use super::outline::BlockReader;
 use super::summary::TransactionSummary;
-use super::{LedgerStore, SKIPPED_KEY, StoredBlock, corrupt, prefixed};
+use super::{LedgerStore, SKIPPED_KEY, corrupt, prefixed};
 
 /// A page of an account's history.
 #[derive(Debug)]
@@ -167,7 +168,7 @@ impl LedgerStore {
             opening_balance: from.balance,
             next: None,
         };
-        let mut block: Option<StoredBlock> = None;
+        let mut block: Option<BlockReader> = None;
         let mut has_reached_archive = false;
         for (steps, (height, step)) in places.into_iter().rev().enumerate() {
             // Count steps as well as rows. A step that was pruned meanwhile adds no row, and the
@@ -181,12 +182,12 @@ impl LedgerStore {
                 break;
             }
 
-            if block.as_ref().map(|stored| stored.block.header.height) != Some(height) {
-                block = self.block(height)?;
+            if block.as_ref().map(BlockReader::height) != Some(height) {
+                block = self.block_reader(height)?;
             }
-            if let Some(stored) = &block {
-                let movements = stored.movements_at(step).to_vec();
-                page.add_step(account, height, summary_at(stored, step), movements);
+            if let Some(block) = &block {
+                let summary = summary_at(block, step)?;
+                page.add_step(account, height, summary, block.movements(step)?);
             } else if let Some(archived) = self.archived_step(height, step)? {
                 page.add_archived(account, height, archived);
                 has_reached_archive = true;
@@ -268,10 +269,12 @@ impl LedgerStore {
     }
 }
 
-fn summary_at(stored: &StoredBlock, step: Step) -> Option<TransactionSummary> {
-    let index = step.transaction()?;
-    let signed = stored.block.transactions.get(index)?;
-    Some(TransactionSummary::of(signed, stored.outcomes.get(index)?))
+fn summary_at(block: &BlockReader, step: Step) -> Result<Option<TransactionSummary>, StoreError> {
+    let Some(index) = step.transaction() else {
+        return Ok(None);
+    };
+    let executed = block.executed(index)?;
+    Ok(executed.map(|(signed, outcome)| TransactionSummary::of(&signed, &outcome)))
 }
 
 fn change(before: Uftns, after: Uftns) -> i128 {

@@ -70,13 +70,8 @@ impl LedgerStore {
         height: Height,
         index: usize,
     ) -> Result<Option<(SignedTransaction, Outcome)>, StoreError> {
-        match self.block(height)? {
-            Some(stored) => Ok(stored
-                .block
-                .transactions
-                .into_iter()
-                .zip(stored.outcomes)
-                .nth(index)),
+        match self.block_reader(height)? {
+            Some(block) => block.executed(index),
             None => Ok(self
                 .kept_receipt(height, index)?
                 .map(|receipt| (receipt.transaction, receipt.outcome))),

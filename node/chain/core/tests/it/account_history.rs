@@ -9,12 +9,13 @@ use mesh30k_consensus::storage::{FlushMode, MemDisk, StoreError};
 use mesh30k_ledger::execute::execute_with;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::movement::{Reason, Step};
+use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::ChangeSet;
 use mesh30k_ledger::types::{AccountId, Height, Uftns};
 
 use crate::driver::{self, Driver, Trusting};
-use crate::export::{account, certify_and_commit, genesis, key, newcomer, pay};
+use crate::export::{account, certify_and_commit, finalise_all, genesis, key, newcomer, pay};
 use crate::pruning::sync;
 
 /// Returns the opening balance and all rows, oldest first. It reads them in small pages.
@@ -177,6 +178,43 @@ fn pay_in(store: &LedgerStore, genesis: &Genesis, blocks: usize) {
     for _ in 0..blocks {
         pay(store, genesis, &key(9), (1, 2));
     }
+}
+
+#[test]
+fn steps_of_a_large_block_are_read_without_the_rest() {
+    let genesis = genesis("history");
+    let store = newcomer(&genesis);
+    let payments = (1..=200).map(|amount| {
+        let transfer = Transfer {
+            to: account(2),
+            amount: Uftns(amount),
+            memo: "m".repeat(amount as usize % 7),
+        };
+        (1, Operation::Transfer(transfer))
+    });
+    finalise_all(&store, &genesis, &key(9), payments.collect());
+    let stored = store.block(Height(1)).unwrap().unwrap();
+
+    let head = store.block_head(Height(1)).unwrap().unwrap();
+    assert_eq!((head.header, head.transactions), (stored.block.header, 200));
+    let executed = stored.block.transactions.into_iter().zip(stored.outcomes);
+    for (index, expected) in executed.map(Some).chain([None]).enumerate() {
+        assert_eq!(store.executed(Height(1), index).unwrap(), expected);
+    }
+
+    // This includes the block reward, which follows the transactions.
+    let accounts: BTreeSet<AccountId> = stored.movements.iter().map(|it| it.account).collect();
+    for id in &accounts {
+        let movements = stored.movements.iter().filter(|it| it.account == *id);
+        let expected: Vec<_> = movements.map(|it| Some(it.after)).collect();
+        let (_, rows) = whole_history(&store, id);
+        assert_eq!(Vec::from_iter(rows.iter().map(|row| row.balance)), expected);
+    }
+
+    pay_in(&store, &genesis, 1);
+    let small = store.block_head(Height(2)).unwrap().unwrap();
+    assert_eq!((small.header.height, small.transactions), (Height(2), 1));
+    assert_eq!(store.block_head(Height(3)).unwrap(), None);
 }
 
 #[test]
