@@ -29,6 +29,7 @@ use mesh30k_tasks::TaskHandle;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::carbon::SummaryCache;
+use super::explorer::HealthCache;
 use super::gov::RankingCache;
 use super::live::LiveHub;
 use crate::http::hosts::AllowedHosts;
@@ -114,6 +115,7 @@ pub struct ApiState(
     RankingCache,
     Arc<Mutex<UsageWindow>>,
     SummaryCache,
+    HealthCache,
 );
 
 impl ApiState {
@@ -124,6 +126,7 @@ impl ApiState {
             RankingCache::default(),
             Arc::default(),
             SummaryCache::default(),
+            HealthCache::default(),
         )
     }
 
@@ -141,6 +144,10 @@ impl ApiState {
 
     pub(super) const fn summary(&self) -> &SummaryCache {
         &self.3
+    }
+
+    pub(super) const fn network_health(&self) -> &HealthCache {
+        &self.4
     }
 
     pub(super) fn control(&self) -> &Control {

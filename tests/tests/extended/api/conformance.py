@@ -26,6 +26,7 @@ QUERIES = {
     "/v1/mesh/history": {"sector": 0},
     "/v1/reserve": {"account": ACCOUNT, "price_uftns": 1},
     "/v1/runs/{id}/output": {"step": "text"},
+    "/v1/search": {"text": "1"},
     "/v1/why/vote": {"proposal": 1, "account": ACCOUNT},
 }
 

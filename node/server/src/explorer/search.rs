@@ -1,0 +1,131 @@
+//! Handler of `/v1/search`. It only looks up keys and indexes, and never scans the ledger.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::explorer::{PAGE_DEFAULT, Page, SEARCH_BYTES_MAX, SearchHit, SearchQuery};
+use mesh30k_chain::{LedgerHandle, TxStatus};
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
+use mesh30k_ledger::types::{AccountId, Height, NodeId, ProposalId, TxId};
+
+use super::nodes::name_of;
+use crate::http::extract::Params;
+use crate::http::problem::ApiError;
+use crate::ledger::blocking;
+use crate::state::ApiState;
+
+pub(super) async fn search(
+    State(state): State<ApiState>,
+    Params(SearchQuery { text }): Params<SearchQuery>,
+) -> Result<Json<Vec<SearchHit>>, ApiError> {
+    if text.len() > SEARCH_BYTES_MAX {
+        return Err(ApiError::bad_request(format!(
+            "`text` has {} bytes; the limit is {SEARCH_BYTES_MAX}",
+            text.len()
+        )));
+    }
+    blocking(move || find(state.ledger(), text.trim()))
+        .await?
+        .map(Json)
+}
+
+fn find(ledger: &LedgerHandle, text: &str) -> Result<Vec<SearchHit>, ApiError> {
+    if text.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut hits = Vec::new();
+    if let Ok(id) = text.parse::<TxId>()
+        && is_known(ledger, &id)?
+    {
+        hits.push(untitled(Page::Transaction(id)));
+    }
+
+    let roster = ledger.reader().roster();
+    let by_peer = text.parse().ok().and_then(|peer| roster.node_of(&peer));
+    let in_state = ledger
+        .reader()
+        .read(|view| find_in_state(view, text, by_peer));
+    hits.extend(in_state.map_err(|error| ApiError::internal(&error))?);
+    Ok(hits)
+}
+
+fn is_known(ledger: &LedgerHandle, id: &TxId) -> Result<bool, ApiError> {
+    let place = ledger.reader().store().transaction(id);
+    if place.map_err(|error| ApiError::internal(&error))?.is_some() {
+        return Ok(true);
+    }
+
+    let status = ledger.transactions().status_of(id);
+    let status = status.map_err(|error| ApiError::internal(&error))?;
+    Ok(!matches!(status, TxStatus::Unknown))
+}
+
+fn find_in_state(
+    view: &dyn StateRead,
+    text: &str,
+    by_peer: Option<NodeId>,
+) -> Result<Vec<SearchHit>, StateError> {
+    let mut hits = Vec::new();
+    let mut nodes = Vec::from_iter(by_peer);
+
+    if let Ok(account) = text.parse::<AccountId>() {
+        if query::account(view, &account)?.is_some() {
+            hits.push(untitled(Page::Account(account)));
+        }
+        nodes.extend(query::node_of_account(view, &account)?);
+    }
+
+    if let Ok(number) = text.parse::<u64>() {
+        // The page of a pruned block says that it was pruned.
+        if (1..=query::tip(view)?.height.0).contains(&number) {
+            hits.push(untitled(Page::Block(Height(number))));
+        }
+        if let Some(proposal) = query::proposal(view, ProposalId(number))? {
+            hits.push(SearchHit {
+                page: Page::Proposal(proposal.id),
+                title: Some(proposal.title),
+            });
+        }
+        nodes.extend(query::node(view, NodeId(number))?.map(|record| record.id));
+    }
+
+    for node in nodes_named(view, text)? {
+        if !nodes.contains(&node) {
+            nodes.push(node);
+        }
+    }
+
+    let validators = query::validator_set(view)?;
+    for node in nodes {
+        let title = name_of(view, node)?;
+        if validators.get(node).is_some() {
+            hits.push(SearchHit {
+                page: Page::Validator(node),
+                title: title.clone(),
+            });
+        }
+        hits.push(SearchHit {
+            page: Page::Node(node),
+            title,
+        });
+    }
+    Ok(hits)
+}
+
+/// Returns one page of the nodes whose published names or member names begin with `start`.
+fn nodes_named(view: &dyn StateRead, start: &str) -> Result<Vec<NodeId>, StateError> {
+    let start = start.to_ascii_lowercase();
+    let mut nodes = query::nodes_named(view, &start, PAGE_DEFAULT)?;
+    for member in query::members(view)? {
+        if member.name.to_string().starts_with(&start) {
+            nodes.push(member.node);
+        }
+    }
+    nodes.truncate(PAGE_DEFAULT);
+    Ok(nodes)
+}
+
+const fn untitled(page: Page) -> SearchHit {
+    SearchHit { page, title: None }
+}
