@@ -42,7 +42,7 @@ const GROUPS: [(&str, &[&str]); 3] = [
     (
         "Accounts, governance and networks",
         &[
-            "wallet", "market", "gov", "freeze", "thaw", "network", "testnet",
+            "wallet", "market", "gov", "show", "freeze", "thaw", "network", "testnet",
         ],
     ),
 ];

@@ -25,6 +25,7 @@ use mesh30k_ledger::operation::{
 };
 use mesh30k_ledger::types::ProposalId;
 
+pub(super) use self::show::ShowArgs;
 use self::voting::{GuardianAction, OnProposal, Signer};
 use crate::render::Output;
 use crate::session::Session;
@@ -37,7 +38,7 @@ pub(crate) enum Gov {
     List(lists::ListArgs),
     /// Show a proposal, its tally, its deadlines and its likely outcome.
     #[command(after_help = "Example: mesh30k gov show 1 --account alice")]
-    Show(show::ShowArgs),
+    Show(ShowArgs),
     /// Follow proposals, votes, offices, parameters and freezes, or wait for one proposal.
     #[command(after_help = "Examples:\n  \
         mesh30k gov watch\n  \

@@ -33,6 +33,7 @@ pub(crate) mod node;
 pub(crate) mod plan;
 mod questions;
 pub(crate) mod run;
+pub(crate) mod show;
 pub(crate) mod status;
 pub(crate) mod task;
 pub(crate) mod testnet;

@@ -18,8 +18,9 @@ use crate::when::{MINUTE_MS, Span};
 /// while pending would block later ones.
 const FREEZES: (&str, &str) = ("", "freeze thaw");
 /// The commands that have both options, as subcommand names under a common parent.
-const WRITES: [(&str, &str); 11] = [
+const WRITES: [(&str, &str); 12] = [
     FREEZES,
+    ("node", "profile"),
     ("task escrow", "cancel"),
     ("mesh member", "remove"),
     ("wallet", "send faucet"),

@@ -99,7 +99,7 @@ pub(crate) struct SignalArgs {
 }
 
 fn signal(session: &Session, args: &SignalArgs) -> Result<Output> {
-    let now = session.client()?.status()?.final_time;
+    let now = session.client()?.head()?.time;
     let until = (!args.remove).then(|| now.plus_ms(args.duration.ms));
     let op = SignalEmergency {
         region: args.region,
@@ -131,7 +131,7 @@ pub(super) fn emergencies(session: &Session) -> Result<Output> {
     let client = session.client()?;
     let rows = client.call(routes::EMERGENCIES)?;
     let mut out = Output::new(&rows);
-    let now = client.status()?.final_time;
+    let now = client.head()?.time;
     let names = session.names();
 
     if rows.iter().all(|row| row.until.is_none()) {

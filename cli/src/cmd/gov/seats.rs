@@ -2,17 +2,25 @@
 
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
+use mesh30k_api::explorer::{NodeEntry, NodesQuery, PAGE_MAX};
 use mesh30k_api::routes;
+use mesh30k_api::validators::{ValidatorRow, ValidatorsAnswer};
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange, StandbyApproval};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::visible;
+use mesh30k_ledger::types::{NodeId, visible};
 use mesh30k_terminal::{count, or_dash, utc};
+use serde::Serialize;
 
 use super::proposing::Proposer;
 use crate::exit::UsageError;
 use crate::render::Output;
 use crate::session::Session;
+
+/// The columns of a validator's blocks. The last has the newest consecutive blocks for which the
+/// node has seen no vote.
+const RECORD_HEADINGS: [&str; 3] = ["signed", "missed", "unseen for"];
 
 /// Proposes `node` as a validator with this key, or proposes its removal if `key` is `None`.
 pub(super) fn propose(
@@ -128,59 +136,107 @@ pub(super) fn operators(session: &Session) -> Result<Output> {
     Ok(out)
 }
 
+/// The result of `gov info validators`.
+#[derive(Serialize)]
+struct Validators<'a> {
+    #[serde(flatten)]
+    answer: &'a ValidatorsAnswer,
+    /// The names and records of the validators.
+    nodes: &'a [NodeEntry],
+}
+
+impl Validators<'_> {
+    fn entry(&self, node: NodeId) -> Option<&NodeEntry> {
+        self.nodes.iter().find(|entry| entry.node == node)
+    }
+
+    /// Returns the cells under [`RECORD_HEADINGS`].
+    fn record_cells(&self, row: &ValidatorRow) -> Vec<String> {
+        let record = self.entry(row.node).and_then(|entry| entry.signing);
+        vec![
+            or_dash(record.map(|record| record.signed_blocks)),
+            or_dash(record.map(|record| record.missed_blocks)),
+            row.missed_blocks.to_string(),
+        ]
+    }
+
+    fn public_table(&self, out: &mut Output) {
+        let cells = self.answer.validators.iter().map(|row| {
+            let name = self.entry(row.node).and_then(|entry| entry.name.as_deref());
+            let seat = vec![
+                row.account.to_string(),
+                row.bonded_uftns.to_string(),
+                or_dash(row.term_ends.map(utc)),
+                row.validator_key.to_string(),
+            ];
+            let node = vec![row.node.to_string(), or_dash(name.map(visible))];
+            [node, self.record_cells(row), seat].concat()
+        });
+        let headings = [
+            &["node", "name"][..],
+            &RECORD_HEADINGS,
+            &["account", "bonded", "term ends", "validator key"],
+        ];
+        out.table(&headings.concat(), &[0, 2, 3, 4, 6], cells.collect());
+    }
+
+    fn member_table(&self, session: &Session, out: &mut Output) {
+        let cells = self.answer.validators.iter().map(|row| {
+            let member = vec![session.node_label(row.node)];
+            let key = vec![row.validator_key.to_string()];
+            [member, self.record_cells(row), key].concat()
+        });
+        let headings = [&["member"][..], &RECORD_HEADINGS, &["validator key"]];
+        out.table(&headings.concat(), &[1, 2, 3], cells.collect());
+    }
+}
+
+/// Returns the entries of the validators. The list is empty if the node's release has no such route.
+fn validator_entries(client: &ApiClient) -> Result<Vec<NodeEntry>, ClientError> {
+    let query = NodesQuery {
+        validators: true,
+        limit: Some(PAGE_MAX),
+        ..NodesQuery::default()
+    };
+    match client.call(routes::NODES.query(&query)) {
+        Ok(page) => Ok(page.nodes),
+        Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
 pub(super) fn validators(session: &Session) -> Result<Output> {
     let client = session.client()?;
     let answer = client.validators()?;
-    let status = client.status()?;
-    let mut out = Output::new(&answer);
+    let nodes = validator_entries(&client)?;
+    let status = if client.is_gateway() {
+        None
+    } else {
+        Some(client.status()?)
+    };
+
+    let shown = Validators {
+        answer: &answer,
+        nodes: &nodes,
+    };
+    let mut out = Output::new(&shown);
     let size = count(answer.validators.len(), "validator");
     out.line(format!(
         "epoch {}  {size}, quorum {}",
         answer.epoch, answer.quorum
     ));
-
     if session.members().is_empty() {
-        let cells = answer.validators.iter().map(|row| {
-            let bonded = row.bonded_uftns.to_string();
-            let key = row.validator_key.to_string();
-            vec![
-                row.node.to_string(),
-                row.missed_blocks.to_string(),
-                row.account.to_string(),
-                bonded,
-                or_dash(row.term_ends.map(utc)),
-                key,
-            ]
-        });
-        out.table(
-            &[
-                "node",
-                "missed blocks",
-                "account",
-                "bonded",
-                "term ends",
-                "validator key",
-            ],
-            &[0, 1, 3],
-            cells.collect(),
-        );
+        shown.public_table(&mut out);
     } else {
-        let cells = answer.validators.iter().map(|row| {
-            vec![
-                session.node_label(row.node),
-                row.missed_blocks.to_string(),
-                row.validator_key.to_string(),
-            ]
-        });
-        out.table(
-            &["member", "missed blocks", "validator key"],
-            &[1],
-            cells.collect(),
-        );
+        shown.member_table(session, &mut out);
     }
 
     for row in &answer.validators {
-        if status.offline.contains(&row.node) {
+        let is_offline = match &status {
+            Some(status) => status.offline.contains(&row.node),
+            None => shown.entry(row.node).is_some_and(|entry| !entry.is_online),
+        };
+        if is_offline {
             out.line(format!(
                 "validator {} is offline",
                 session.node_label(row.node)
@@ -188,10 +244,10 @@ pub(super) fn validators(session: &Session) -> Result<Output> {
         }
     }
     let has_misses = answer.validators.iter().any(|row| row.missed_blocks > 0);
-    if has_misses && status.role != "validator" {
+    if has_misses && status.is_none_or(|status| status.role != "validator") {
         out.note(
-            "This node sees only the votes that made the quorum, so a distant validator may seem \
-             to miss blocks.",
+            "Only a validator sees all votes. Any other node sees those that made the quorum, so a \
+             distant validator may seem to be absent.",
         );
     }
 

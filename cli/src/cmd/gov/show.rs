@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 
 use anyhow::Result;
 use clap::Args;
+use mesh30k_api::explorer::Page;
 use mesh30k_api::proposals::{
     BallotRow, Forecast, GuardianSignals, ProposalDetail, VoterRow, status_word, threshold,
 };
@@ -40,7 +41,7 @@ pub(crate) struct ShowArgs {
 }
 
 impl ShowArgs {
-    pub(super) fn run(self, session: &Session) -> Result<Output> {
+    pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let client = session.client()?;
         let voters = Voters::named_or_own(session, &self.account)?;
         let detail = client.proposal_for(self.proposal, &voters.accounts())?;
@@ -85,6 +86,7 @@ impl ShowArgs {
             other_name: &name,
         };
         out.styled(view.lines(mesh30k_terminal::columns()));
+        session.link(&mut out, Page::Proposal(self.proposal));
         Ok(out)
     }
 }

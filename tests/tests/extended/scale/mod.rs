@@ -1,5 +1,6 @@
 //! Hubs, and the costs of a node as the network grows.
 
+mod explorer;
 mod growth;
 mod hub_failover;
 mod lost_sector;
