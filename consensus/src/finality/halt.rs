@@ -90,7 +90,7 @@ impl HaltReport {
         let evidence_hex = evidence
             .iter()
             .take(MAX_REPORT_EVIDENCE)
-            .map(|one| to_hex(&one.encode()))
+            .map(|one| hex::encode(one.encode()))
             .collect();
         Self {
             cause,
@@ -116,7 +116,10 @@ impl HaltReport {
 
     /// Decodes the evidence, skipping items that fail to decode.
     pub fn evidence(&self) -> Vec<Evidence> {
-        let bytes = self.evidence_hex.iter().filter_map(|hex| from_hex(hex));
+        let bytes = self
+            .evidence_hex
+            .iter()
+            .filter_map(|text| hex::decode(text).ok());
         bytes
             .filter_map(|bytes| Evidence::decode(&bytes).ok())
             .collect()
@@ -251,24 +254,4 @@ fn names(nodes: &[NodeId]) -> String {
             format!("validators {}", list.join(", "))
         }
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    const DIGITS: [char; 16] = [
-        '0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f',
-    ];
-    let nibbles = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    nibbles.map(|nibble| DIGITS[usize::from(nibble)]).collect()
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text
-        .chars()
-        .map(|c| c.to_digit(16).and_then(|d| u8::try_from(d).ok()))
-        .collect();
-    let digits = digits?;
-    let (pairs, []) = digits.as_chunks() else {
-        return None;
-    };
-    Some(pairs.iter().map(|[high, low]| (high << 4) | low).collect())
 }
