@@ -2,15 +2,18 @@
 //!
 //! Proposals and votes come from the blocks themselves, in `blocks`. The members, validators,
 //! roles, operators and parameters can change without a transaction, so `snapshot` compares two
-//! states. Freezes are logged where they are enforced, because they need no block.
+//! states, and `saved` keeps the last one across a restart. Freezes are logged where they are
+//! enforced, because they need no block.
 
 mod blocks;
+mod saved;
 mod snapshot;
 
 use std::sync::Arc;
 
 use mesh30k_chain::{LedgerReader, StoredBlock};
 use mesh30k_consensus::storage::StoreError;
+use mesh30k_home::store::Store;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Height, TimeMs};
@@ -19,6 +22,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use self::blocks::Event;
+use self::saved::SavedSnapshot;
 use self::snapshot::Snapshot;
 use crate::event_log::{Entry, EventLog};
 
@@ -28,7 +32,9 @@ struct Follower {
     stop: CancellationToken,
     /// The last block whose entries are in the log.
     height: Height,
+    /// `None` until the ledger has been read.
     previous: Option<Snapshot>,
+    saved: SavedSnapshot,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -41,13 +47,14 @@ enum ReadError {
 
 /// Follows the ledger until `stop` is cancelled. Begins with the blocks that the node has
 /// downloaded since it started, so that the log has the proposals from while it was down.
-pub fn start(ledger: &LedgerReader, log: &EventLog, stop: &CancellationToken) {
+pub fn start(ledger: &LedgerReader, log: &EventLog, store: Store, stop: &CancellationToken) {
     let follower = Arc::new(Mutex::new(Follower {
         ledger: ledger.clone(),
         log: log.clone(),
         stop: stop.clone(),
         height: ledger.complete_above(),
         previous: None,
+        saved: SavedSnapshot::new(store, ledger.context().genesis),
     }));
     spawn_restarted(
         "ledger-log",
@@ -98,8 +105,12 @@ impl Follower {
             }
         }
 
-        if let Some(previous) = &self.previous {
-            self.record(snapshot.time, &snapshot.changes_since(previous));
+        let previous = self.previous.take();
+        if let Some(previous) = previous.or_else(|| self.saved.load(snapshot.height)) {
+            self.record(snapshot.time, &snapshot.changes_since(&previous));
+        }
+        if let Err(error) = self.saved.update(&snapshot) {
+            tracing::debug!(%error, "cannot save the event log's snapshot yet");
         }
         self.height = snapshot.height;
         self.previous = Some(snapshot);

@@ -185,7 +185,7 @@ pub(super) async fn start_member(
         &tasks,
         stop,
     )?;
-    mesh30k_membership::ledger_log::start(ledger.reader(), mesh.journal(), stop);
+    mesh30k_membership::ledger_log::start(ledger.reader(), mesh.journal(), store.clone(), stop);
 
     let member = Member {
         mesh,

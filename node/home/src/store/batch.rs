@@ -34,6 +34,8 @@ pub enum Table {
     /// The answers of an unfinished batch of questions. The command keeps them in a store of its
     /// own.
     Answers = 12,
+    /// The ledger's roles, seats and parameters, as the event log has last reported them.
+    LedgerLog = 13,
 }
 
 impl Table {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::keys::PublicKey;
@@ -16,7 +17,7 @@ use crate::event_log::Entry;
 /// block does not report an extension.
 const EXTENSIONS_CHECKED: usize = 64;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(super) struct Snapshot {
     pub(super) height: Height,
     pub(super) time: TimeMs,
@@ -71,6 +72,16 @@ impl Snapshot {
                 .map(|proposal| (proposal.id, proposal.voting_ends))
                 .collect(),
         })
+    }
+
+    /// Returns whether the two differ in anything but their block.
+    pub(super) fn differs_from(&self, other: &Self) -> bool {
+        let at_same_block = Self {
+            height: self.height,
+            time: self.time,
+            ..other.clone()
+        };
+        *self != at_same_block
     }
 
     /// Returns the name of the member that has this account, or else the account's address.
@@ -225,10 +236,10 @@ impl Snapshot {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    fn alone(number: u8, name: &str) -> Snapshot {
+    pub(in crate::ledger_log) fn alone(number: u8, name: &str) -> Snapshot {
         let node = NodeId(number.into());
         let account = AccountId([number; 20]);
         Snapshot {
