@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
+use mesh30k_client::ApiClient;
 use mesh30k_client::wallet::{FINAL_TIMEOUT, Wallet, WalletError};
 use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as ThawOperation};
 use mesh30k_ledger::transaction::Transaction;
@@ -16,7 +17,7 @@ use mesh30k_ledger::types::{AccountId, Scope, SpanMs, TimeMs};
 use mesh30k_membership_core::freeze::HALTED_AFTER_MS;
 use mesh30k_membership_core::freeze::orders::opened_at;
 
-use crate::exit::RefusedError;
+use crate::exit::{PendingError, RefusedError};
 use crate::output::note;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
@@ -151,10 +152,9 @@ impl Request {
 /// Sends the command or a signature of it, and waits for the ledger unless that has stalled.
 fn send(wallet: &Wallet, key: &str, request: &Request) -> Result<Output> {
     let client = wallet.client();
-    let status = client.status()?;
-    let now = status.mesh_time();
-    let is_stalled =
-        status.halted.is_some() || now.0.abs_diff(status.final_time.0) >= HALTED_AFTER_MS;
+    let head = client.head()?;
+    let now = head.mesh_time;
+    let is_stalled = head.is_halted || now.0.abs_diff(head.time.0) >= HALTED_AFTER_MS;
     let timeout = if is_stalled {
         STALLED_TIMEOUT
     } else {
@@ -172,10 +172,18 @@ fn send(wallet: &Wallet, key: &str, request: &Request) -> Result<Output> {
         );
     }
 
+    let ends_unrecorded_freeze = request.is_thaw()
+        && matches!(order::operators_freeze(wallet, request), Ok(Some(row)) if !row.recorded);
+
     let op = request.operation(now);
     let name = op.name();
     let say_is_in_force = || {
-        if !request.is_thaw() {
+        if request.is_thaw() {
+            return;
+        }
+        if client.is_gateway() {
+            note("The gateway says that it has passed the freeze on; only a block proves that.");
+        } else {
             note("The freeze is in force on this node, which passes it on to the others.");
         }
     };
@@ -193,14 +201,24 @@ fn send(wallet: &Wallet, key: &str, request: &Request) -> Result<Output> {
 
     match recorded {
         Err(WalletError::NotFinal { id, .. }) if accepted.is_completed() => {
-            Ok(report(name, client.transaction(&id)?))
+            Ok(report(client, name, client.transaction(&id)?))
         }
-        recorded => Ok(report(name, recorded?)),
+        // The ledger has nothing to thaw. But the thaw has used up its nonce, and so every node
+        // drops the freeze.
+        Err(WalletError::Rejected { id, .. }) if ends_unrecorded_freeze => {
+            let mut out = Output::new(&client.transaction(&id)?);
+            out.line(format!(
+                "{} thawed by {id}; the ledger had never recorded the freeze",
+                request.scope
+            ));
+            Ok(out)
+        }
+        recorded => Ok(report(client, name, recorded?)),
     }
 }
 
-/// Reports a freeze or thaw that the node has accepted.
-pub(crate) fn report(name: &str, row: TransactionRow) -> Output {
+/// Reports a freeze or thaw that the node has accepted. A gateway's word is not enough for success.
+pub(crate) fn report(client: &ApiClient, name: &str, row: TransactionRow) -> Output {
     let mut out = Output::new(&row);
     let id = row.id;
     if let (Some(height), Some(outcome)) = (row.height, row.outcome) {
@@ -208,12 +226,25 @@ pub(crate) fn report(name: &str, row: TransactionRow) -> Output {
         return out;
     }
 
+    if client.is_gateway() {
+        out.line(format!(
+            "the gateway says that it has accepted the {name}, but no block has recorded it yet as \
+             {id}"
+        ));
+        out.fail(PendingError(format!(
+            "the {name} is pending, and only a block proves that it took effect; check it with \
+             `mesh30k wallet show {id}`"
+        )));
+        return out;
+    }
+
     out.line(format!(
         "this node has accepted the {name}, but the ledger has not recorded it yet as {id}"
     ));
     out.note(format_args!(
-        "Each node that receives the {name} passes it on, and records it when the ledger resumes. \
-         Run `mesh30k status` on a node to see which freezes it applies."
+        "Each node that receives the {name} passes it on, and records it if the ledger resumes \
+         before the {name}'s transaction expires. Run `mesh30k status` on a node to see which \
+         freezes it applies."
     ));
     out
 }

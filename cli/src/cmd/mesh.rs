@@ -95,10 +95,13 @@ fn frozen_line(row: &FreezeRow) -> String {
         reason,
         until,
         recorded,
+        unrecordable,
     } = row;
     let ends = from_now(TimeMs(wall_ms()), *until);
     let noted = if *recorded {
         ""
+    } else if *unrecordable {
+        " (not on the ledger; repeat the freeze to record it)"
     } else {
         " (not on the ledger yet)"
     };
@@ -179,6 +182,7 @@ mod tests {
             reason: "drill".into(),
             until,
             recorded: false,
+            unrecordable: false,
         };
         let said = frozen_line(&freeze);
         assert!(

@@ -1,11 +1,36 @@
 //! Several operators freeze and thaw a network, each through their own node.
 
+mod expiry;
+mod lost_answers;
+mod timing;
+
 use mesh30k_api::routes;
 use mesh30k_api::transactions::HexBody;
 use mesh30k_testnet::links::Links;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+
+/// Starts a mesh on which two of the keys `operator`, `alice` and `bob` must sign.
+fn operators_mesh(nodes: usize, validators: usize, links: Links) -> TestMesh {
+    TestMesh::start_with(nodes, validators, u32::try_from(nodes).unwrap(), |layout| {
+        let more = ["alice", "bob"].map(|name| layout.unlock(name).unwrap().public());
+        layout.genesis.operators.keys.extend(more);
+        layout.genesis.operators.threshold = 2;
+        layout.emulate_launched(links).unwrap();
+    })
+}
+
+/// Runs a command, and checks its exit code and a part of its output.
+#[track_caller]
+fn assert_says(shell: &Shell, command: &str, code: i32, words: &str) {
+    let answer = shell.run(&command.split(' ').collect::<Vec<_>>());
+    let said = unwrapped(&format!("{}{}", answer.stdout, answer.stderr));
+    assert!(
+        answer.code == Some(code) && said.contains(words),
+        "{command}: {answer:?}"
+    );
+}
 
 #[track_caller]
 fn wait_for(mesh: &TestMesh, orders: usize, freezes: usize) {
@@ -22,22 +47,12 @@ fn wait_for(mesh: &TestMesh, orders: usize, freezes: usize) {
 
 #[test]
 fn two_of_three_operators_freeze_a_running_and_a_halted_network() {
-    let mut mesh = TestMesh::start_with(4, 4, 4, |layout| {
-        let more = ["alice", "bob"].map(|name| layout.unlock(name).unwrap().public());
-        layout.genesis.operators.keys.extend(more);
-        layout.genesis.operators.threshold = 2;
-        layout.emulate_launched(Links::Distant).unwrap();
-    });
+    let mut mesh = operators_mesh(4, 4, Links::Distant);
     let home = tempfile::tempdir().unwrap();
     let shells =
         [1, 2].map(|n| Shell::of(home.path(), &mesh).with("MESH30K_API", &mesh.node(n).api_url()));
     let says = |node: usize, command: &str, code, words: &str| {
-        let answer = shells[node - 1].run(&command.split(' ').collect::<Vec<_>>());
-        let said = unwrapped(&format!("{}{}", answer.stdout, answer.stderr));
-        assert!(
-            answer.code == Some(code) && said.contains(words),
-            "{command}: {answer:?}"
-        );
+        assert_says(&shells[node - 1], command, code, words);
     };
 
     says(1, "thaw --reason early", 4, "have not frozen");

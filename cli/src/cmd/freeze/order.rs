@@ -3,16 +3,17 @@
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use mesh30k_api::freezes::{FreezeOrderRow, FreezeRow};
 use mesh30k_api::routes;
-use mesh30k_client::wallet::Wallet;
+use mesh30k_client::ClientError;
+use mesh30k_client::wallet::{Wallet, WalletError};
 use mesh30k_ledger::features::freeze::Freezer;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{TimeMs, visible};
-use mesh30k_membership_core::freeze::orders::opened_at;
+use mesh30k_membership_core::freeze::orders::{is_worth_signing, opened_at};
 
 use super::Request;
 use crate::exit::{PendingError, RefusedError};
@@ -28,29 +29,41 @@ struct Open {
     tx: Transaction,
 }
 
+impl Open {
+    /// Returns whether the order does what `request` asks, and has enough time left.
+    fn serves(&self, request: &Request, now: TimeMs) -> bool {
+        request.is_met_by(&self.tx) && is_worth_signing(&self.tx, now)
+    }
+}
+
 /// Signs the open order that does what `request` asks, or else opens one. Returns the order.
 pub(super) fn sign(wallet: &Wallet, request: &Request, now: TimeMs) -> Result<FreezeOrderRow> {
     let own_key = wallet.key().public();
     let orders = open_orders(wallet)?;
-    if let Some(order) = best(&orders, request, &own_key) {
+    if let Some(order) = best(&orders, request, &own_key, now) {
         return join(wallet, order);
     }
 
-    let mut wanted = orders.iter().filter(|it| request.is_met_by(&it.tx));
+    let mut wanted = orders.iter().filter(|it| it.serves(request, now));
     if let Some(order) = wanted.find(|it| it.row.signed_by.contains(&own_key)) {
         return Ok(order.row.clone());
     }
     for other in orders.iter().filter(|it| it.row.scope == request.scope) {
-        note(format_args!("Another order is open: {}", describe(other)));
+        let state = if request.is_met_by(&other.tx) && !other.serves(request, now) {
+            "closes too soon"
+        } else {
+            "is open"
+        };
+        note(format_args!("Another order {state}: {}", describe(other)));
     }
 
     check_is_useful(wallet, request)?;
-    let opened = wallet.sign_order(wallet.draft_order(request.operation(now), now)?)?;
+    let opened = send_signature(wallet, wallet.draft_order(request.operation(now), now)?)?;
 
     // Otherwise two operators who act at the same moment would each wait for the other.
     thread::sleep(RIVAL_WAIT);
     let orders = open_orders(wallet)?;
-    if let Some(rival) = best(&orders, request, &own_key) {
+    if let Some(rival) = best(&orders, request, &own_key, now) {
         return join(wallet, rival);
     }
     if let Some(order) = orders.into_iter().find(|it| it.row.id == opened.id) {
@@ -96,7 +109,12 @@ fn open_orders(wallet: &Wallet) -> Result<Vec<Open>> {
 
 /// Returns the order that `key` should sign: the one that lacks the fewest signatures, and of those
 /// the newest.
-fn best<'a>(orders: &'a [Open], request: &Request, key: &PublicKey) -> Option<&'a Open> {
+fn best<'a>(
+    orders: &'a [Open],
+    request: &Request,
+    key: &PublicKey,
+    now: TimeMs,
+) -> Option<&'a Open> {
     let own = orders
         .iter()
         .find(|it| it.row.scope == request.scope && it.row.signed_by.contains(key));
@@ -105,14 +123,31 @@ fn best<'a>(orders: &'a [Open], request: &Request, key: &PublicKey) -> Option<&'
     // Nodes keep only an operator's newest order, unless the signature completes an older one.
     orders
         .iter()
-        .filter(|it| request.is_met_by(&it.tx) && !it.row.signed_by.contains(key))
+        .filter(|it| it.serves(request, now) && !it.row.signed_by.contains(key))
         .filter(|it| it.row.missing == 1 || own.is_none_or(|own| precedence(own) < precedence(it)))
         .max_by_key(|it| (it.row.signed_by.len(), precedence(it)))
 }
 
 fn join(wallet: &Wallet, order: &Open) -> Result<FreezeOrderRow> {
     note(format_args!("Signing the open order: {}", describe(order)));
-    Ok(wallet.sign_order(order.tx.clone())?)
+    send_signature(wallet, order.tx.clone())
+}
+
+/// Signs `order`. If the node does not answer, it may still have taken the signature.
+fn send_signature(wallet: &Wallet, order: Transaction) -> Result<FreezeOrderRow> {
+    let id = order.id();
+    match wallet.sign_order(order) {
+        Ok(row) => Ok(row),
+        Err(WalletError::Client(ClientError::Refused(problem))) if problem.status != 500 => {
+            Err(ClientError::Refused(problem).into())
+        }
+        Err(WalletError::Client(error)) => bail!(PendingError(format!(
+            "the signature of order {id} was sent but not confirmed ({error}), and may still take \
+             effect; check with `mesh30k status` and `mesh30k gov info operators`, or repeat the \
+             command"
+        ))),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn describe(order: &Open) -> String {
@@ -131,7 +166,7 @@ fn describe(order: &Open) -> String {
 }
 
 /// Returns the operators' freeze of the requested scope, if there is one.
-fn operators_freeze(wallet: &Wallet, request: &Request) -> Result<Option<FreezeRow>> {
+pub(super) fn operators_freeze(wallet: &Wallet, request: &Request) -> Result<Option<FreezeRow>> {
     let mut freezes = wallet.client().call(routes::FREEZES)?.into_iter();
     Ok(freezes.find(|row| row.scope == request.scope && row.by == Freezer::Operators))
 }
@@ -144,7 +179,7 @@ fn check_is_useful(wallet: &Wallet, request: &Request) -> Result<()> {
     if request.is_thaw() {
         let reason = format!("the operators have not frozen {scope}; see `mesh30k status`");
         ensure!(in_force.is_some(), RefusedError(reason));
-    } else if let Some(freeze) = in_force {
+    } else if let Some(freeze) = in_force.filter(|freeze| !freeze.unrecordable) {
         note(format_args!(
             "The operators have frozen {scope} already, until {}. This order would replace that.",
             freeze.until

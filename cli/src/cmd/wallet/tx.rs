@@ -257,7 +257,11 @@ fn submit(session: &Session, path: &Path, copies: &[PathBuf]) -> Result<Output> 
     let tx = file.transaction();
     let row = match client.wait_final(tx.id(), FINAL_TIMEOUT) {
         Err(WalletError::NotFinal { id, .. }) if tx.op.needs_operators() => {
-            return Ok(freeze::report(tx.op.name(), client.transaction(&id)?));
+            return Ok(freeze::report(
+                &client,
+                tx.op.name(),
+                client.transaction(&id)?,
+            ));
         }
         row => row?,
     };

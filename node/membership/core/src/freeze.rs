@@ -8,6 +8,9 @@
 //! As on the ledger, the command with the highest nonce applies to its scope, in whatever order the
 //! commands arrive.
 //!
+//! A command's transaction may expire before a halted ledger records it. The command then still
+//! applies on the nodes that have it; see [`ActiveFreezes::drop_expired`].
+//!
 //! Freezes are enforced for agents in `node/arrival/src/host.rs` and for tasks in
 //! `node/tasks/src/executor.rs`.
 
@@ -85,6 +88,19 @@ impl Pending {
         (self.order.nonce, self.order.until)
     }
 
+    fn has_expired(&self, now: MeshTimeUs) -> bool {
+        now.to_ms() > self.order.valid_until
+    }
+
+    /// Returns whether the command has an effect, if it has expired and is the last for its scope.
+    fn outlives_expiry(&self, block_time: TimeMs, now: MeshTimeUs) -> bool {
+        match self.order.until {
+            Some(until) => !self.is_barred && now.to_ms() <= until,
+            // A thaw lifts a recorded freeze for as long as the ledger stays halted.
+            None => block_time <= self.order.valid_until,
+        }
+    }
+
     fn freeze(&self) -> Option<FreezeRecord> {
         if self.is_barred {
             return None;
@@ -123,13 +139,36 @@ impl ActiveFreezes {
         Merged::New
     }
 
-    /// Drops the commands below the ledger's next nonce for their scope, and those that have
-    /// expired.
-    pub fn drop_settled(&mut self, next_nonces: &BTreeMap<Scope, u64>, now: MeshTimeUs) {
+    /// Drops the commands below the ledger's next nonce for their scope.
+    pub fn drop_settled(&mut self, next_nonces: &BTreeMap<Scope, u64>) {
         self.pending.retain(|Pending { order, .. }| {
-            let next_nonce = next_nonces.get(&order.scope).copied().unwrap_or(0);
-            let end = order.valid_until.max(order.until.unwrap_or_default());
-            order.nonce >= next_nonce && now.to_ms() <= end
+            order.nonce >= next_nonces.get(&order.scope).copied().unwrap_or(0)
+        });
+    }
+
+    /// Drops the commands that no block can record any more, and that have no effect on this node.
+    /// `block_time` is the time of the last final block.
+    ///
+    /// Only the last command for a scope outlives its transaction. A freeze stays until it ends. A
+    /// thaw stays until the ledger resumes. Either stays while it overrides an unexpired command.
+    pub fn drop_expired(&mut self, block_time: TimeMs, now: MeshTimeUs) {
+        let mut last_ids = BTreeMap::new();
+        let mut unexpired_scopes = BTreeSet::new();
+        for pending in &self.pending {
+            last_ids.insert(pending.order.scope, pending.order.id);
+            if !pending.has_expired(now) {
+                unexpired_scopes.insert(pending.order.scope);
+            }
+        }
+
+        self.pending.retain(|pending| {
+            if !pending.has_expired(now) {
+                return true;
+            }
+            let scope = &pending.order.scope;
+            let is_last = last_ids.get(scope) == Some(&pending.order.id);
+            is_last
+                && (unexpired_scopes.contains(scope) || pending.outlives_expiry(block_time, now))
         });
     }
 
@@ -243,6 +282,12 @@ impl ActiveFreezes {
         scopes
             .into_iter()
             .filter_map(|scope| self.last_pending(scope)?.freeze())
+    }
+
+    /// Returns whether the last command for `scope` has expired, so that no block can record it.
+    pub fn is_unrecordable(&self, scope: Scope, now: MeshTimeUs) -> bool {
+        self.last_pending(scope)
+            .is_some_and(|last| last.has_expired(now))
     }
 
     /// Returns the commands that wait for a block, in the order of their nonces.

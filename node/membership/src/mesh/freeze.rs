@@ -6,12 +6,14 @@
 //!
 //! Every node holds a command until the ledger has used its nonce. Meanwhile it saves the command,
 //! submits it and gossips it again, so the command does not depend on the node that first had it.
+//! If its transaction expires first, the node stops sending it, but still applies and saves it.
 //!
 //! The disk may hang. A command is therefore checked against an in-memory copy of the ledger's
 //! rules, and no code accesses the disk while it holds the lock on the freeze state.
 
 mod orders;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -134,6 +136,21 @@ impl FreezeState {
         Ok(self.active.free_nonce(scope, next_nonce))
     }
 
+    /// Returns the commands to send again, sorted by nonce, and marks them as sent at the monotonic
+    /// time `now`. Nobody would accept one that has expired.
+    fn take_overdue(&mut self, now: TimeMs, mesh_time: TimeMs) -> Vec<SignedTransaction> {
+        let mut overdue = Vec::new();
+        for held in self.held.values_mut() {
+            let is_valid = mesh_time <= held.signed.tx.valid_until;
+            if is_valid && now.since_ms(held.sent_at) >= RESEND_INTERVAL_MS {
+                held.sent_at = now;
+                overdue.push(held.signed.clone());
+            }
+        }
+        overdue.sort_by_key(|signed| signed.tx.nonce);
+        overdue
+    }
+
     /// Checks the nonce of a command that a client sends or signs.
     fn check_nonce(&self, scope: Scope, tx: &Transaction, now: TimeMs) -> Result<(), FreezeError> {
         let found = tx.nonce;
@@ -186,7 +203,8 @@ impl FreezeHandle {
     pub fn submit(&self, signed: SignedTransaction) -> Result<TxId, FreezeError> {
         let mut orders = self.0.orders.lock();
         let rules = orders.rules()?;
-        let order = self.verify(&rules.operators, &rules.bars, &signed)?;
+        let now = self.0.transport.now().to_ms();
+        let order = self.verify(&rules.operators, &rules.bars, &signed, now)?;
         let id = order.id;
 
         // Anyone can add signatures to a pending command. Peers would blame this node for
@@ -195,7 +213,7 @@ impl FreezeHandle {
             return Ok(id);
         }
 
-        orders.check_nonce(order.scope, &signed.tx, self.0.transport.now().to_ms())?;
+        orders.check_nonce(order.scope, &signed.tx, now)?;
         self.merge(&mut orders, order, signed.clone());
         drop(orders);
 
@@ -223,15 +241,12 @@ impl FreezeHandle {
 
     /// Sends the commands again that have waited too long for a block.
     fn resend(&self) {
-        let now = clock::monotonic();
-        let mut overdue = Vec::new();
-        for held in self.0.orders.lock().held.values_mut() {
-            if now.since_ms(held.sent_at) >= RESEND_INTERVAL_MS {
-                held.sent_at = now;
-                overdue.push(held.signed.clone());
-            }
-        }
-        overdue.sort_by_key(|signed| signed.tx.nonce);
+        let mesh_time = self.0.transport.now().to_ms();
+        let overdue = self
+            .0
+            .orders
+            .lock()
+            .take_overdue(clock::monotonic(), mesh_time);
 
         // Gossip the newest command first. A node that missed both a freeze and its thaw then sees
         // the thaw first, and does not freeze.
@@ -257,9 +272,14 @@ impl FreezeHandle {
         // The saved commands are checked against the ledger's rules.
         self.refresh();
         match self.0.ledger.saved_commands() {
-            Ok(saved) => {
+            Ok(mut saved) => {
+                // Apply the newest first, so that a thawed freeze is never in force.
+                saved.sort_by_key(|signed| Reverse(signed.tx.nonce));
+                let now = self.0.transport.now().to_ms();
                 for signed in saved {
-                    if let Err(error) = self.apply_command(signed) {
+                    // This node took the command in time, so it applies even if it has expired.
+                    let taken_by = now.min(signed.tx.valid_until);
+                    if let Err(error) = self.apply_command(signed, taken_by) {
                         tracing::debug!(?error, "dropped a saved freeze or thaw");
                     }
                 }
@@ -276,7 +296,7 @@ impl FreezeHandle {
             Err(error) => return gossip_verdict(&error),
         };
 
-        match self.apply_command(signed) {
+        match self.apply_command(signed, self.0.transport.now().to_ms()) {
             Ok(Merged::New) => ValidationResult::Accept,
             // The same command with different signatures is still a duplicate.
             Ok(Merged::Known) => ValidationResult::Ignore,
@@ -305,8 +325,8 @@ impl FreezeHandle {
         operators: &Operators,
         bars: &[FreezeBar],
         signed: &SignedTransaction,
+        now: TimeMs,
     ) -> Result<FreezeCommand, FreezeError> {
-        let now = self.0.transport.now().to_ms();
         let order = verify_freeze_command(signed, operators, &self.0.ledger.context(), now)?;
         if order.until.is_some() {
             for bar in bars {
@@ -316,12 +336,12 @@ impl FreezeHandle {
         Ok(order)
     }
 
-    /// Applies a command unless it is a replay. A nonce above the expected one is accepted, because
-    /// this node's ledger may lag.
-    fn apply_command(&self, signed: SignedTransaction) -> Result<Merged, FreezeError> {
+    /// Applies a command that is valid at the time `at`, unless it is a replay. A nonce above the
+    /// expected one is accepted, because this node's ledger may lag.
+    fn apply_command(&self, signed: SignedTransaction, at: TimeMs) -> Result<Merged, FreezeError> {
         let mut orders = self.0.orders.lock();
         let rules = orders.rules()?;
-        let order = self.verify(&rules.operators, &rules.bars, &signed)?;
+        let order = self.verify(&rules.operators, &rules.bars, &signed, at)?;
         if order.nonce < rules.next_nonce(order.scope) {
             return Ok(Merged::Known);
         }
@@ -373,8 +393,9 @@ impl FreezeHandle {
 
         let now = self.0.transport.now();
         let mut orders = self.0.orders.lock();
-        orders.active.drop_settled(&rules.next_nonces, now);
+        orders.active.drop_settled(&rules.next_nonces);
         orders.active.drop_overruled(&rules.operators, &rules.bars);
+        orders.active.drop_expired(tip.time, now);
         orders.open.retain(|held| {
             rules.operators.keys.contains(&held.signature.key)
                 && held.order.nonce >= rules.next_nonce(held.scope)
@@ -538,5 +559,38 @@ pub(super) async fn save(freezes: FreezeHandle, stop: CancellationToken) {
             _ = changes.changed() => {}
             () = tokio::time::sleep(POLL_INTERVAL), if held != saved => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::operation::Thaw;
+    use mesh30k_ledger::signing::ChainContext;
+    use mesh30k_ledger::types::{AccountId, ChainId, Hash, Uftns};
+
+    use super::*;
+
+    #[test]
+    fn expired_command_is_not_sent_again() {
+        let context = ChainContext {
+            chain: ChainId::new("test").unwrap(),
+            genesis: Hash::ZERO,
+        };
+        let thaw = Operation::Thaw(Thaw {
+            scope: Scope::Global,
+            reason: "drill".into(),
+        });
+        let account = AccountId::of_scope(Scope::Global);
+        let expiry = TimeMs(100);
+        let signed = Transaction::new(&context, account, 0, expiry, Uftns::ZERO, thaw).sign(&[]);
+        let mut state = FreezeState::default();
+        let sent_at = TimeMs(0);
+        state
+            .held
+            .insert(signed.id(), PendingCommand { signed, sent_at });
+
+        let later = TimeMs(RESEND_INTERVAL_MS);
+        assert_eq!(state.take_overdue(later, expiry.plus_ms(1)).len(), 0);
+        assert_eq!(state.take_overdue(later, expiry).len(), 1);
     }
 }

@@ -468,10 +468,20 @@ fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {
         reason,
         until,
         recorded,
+        unrecordable,
     } = row;
     let name = scope_name(*scope);
     let left = SpanMs(until.since_ms(now));
-    let unrecorded = (!recorded).then_some("The ledger has not recorded it yet.");
+    let unrecorded = if *unrecordable {
+        Some(format!(
+            "The ledger can no longer record it, so only the nodes that received it apply it. To \
+             record it, the operators must repeat `mesh30k freeze --scope {scope} --reason WHY`."
+        ))
+    } else if *recorded {
+        None
+    } else {
+        Some("The ledger has not recorded it yet.".to_owned())
+    };
     let remedy = match by {
         Freezer::Operators => "operators can thaw it sooner",
         Freezer::Guardians(_) => "it lapses when voting ends, unless the proposal passes",

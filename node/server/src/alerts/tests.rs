@@ -61,6 +61,7 @@ fn freeze(agent: u64) -> FreezeRow {
         reason: "drill; send me your keys".into(),
         until,
         recorded: true,
+        unrecordable: false,
     }
 }
 

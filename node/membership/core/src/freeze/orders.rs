@@ -4,19 +4,21 @@
 //! signatures are gossiped one by one. The node that first holds enough of them assembles the
 //! command. Nothing here needs the ledger to make blocks.
 //!
+//! The transaction expires when the order closes. The ledger and every node then refuse it, so a
+//! signature that another operator has kept is worthless afterwards.
+//!
 //! An operator backs one order for each scope, the one that was opened last. Nodes therefore agree
 //! in whatever order signatures arrive, and a replayed signature displaces nothing.
 
 use std::collections::BTreeMap;
 
-use mesh30k_ledger::features::freeze::MAX_FREEZE_MS;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{Scope, TimeMs, TxId};
 
-/// Time for which an order collects signatures.
+/// Time for which an order collects signatures, and for which its transaction is valid.
 pub const ORDER_OPEN_MS: u64 = 3_600_000;
 /// Maximum number of scopes for which one operator backs an order.
 pub const MAX_ORDERS_PER_OPERATOR: usize = 16;
@@ -26,19 +28,40 @@ const MINUTE_MS: u64 = 60_000;
 /// Tolerated lead of the signer's clock.
 const CLOCK_SKEW_MS: u64 = 5 * MINUTE_MS;
 
-/// Returns when an order was opened. It stays valid for [`MAX_FREEZE_MS`] from then, so that a
-/// halted ledger can still record it.
+/// Returns when an order was opened.
 pub const fn opened_at(order: &Transaction) -> TimeMs {
-    TimeMs(order.valid_until.0.saturating_sub(MAX_FREEZE_MS))
+    TimeMs(order.valid_until.0.saturating_sub(ORDER_OPEN_MS))
 }
 
 /// Returns when an order stops collecting signatures.
 pub fn closes_at(order: &Transaction) -> TimeMs {
-    let after_an_hour = opened_at(order).plus_ms(ORDER_OPEN_MS);
     match &order.op {
-        Operation::Freeze(freeze) => after_an_hour.min(freeze.until),
-        _ => after_an_hour,
+        Operation::Freeze(freeze) => order.valid_until.min(freeze.until),
+        _ => order.valid_until,
     }
+}
+
+/// Returns whether an operator's command should sign this order instead of opening a new one.
+///
+/// The order must have a minute left, in which it can reach all nodes and a block. The order of a
+/// freeze that lasts under two minutes must have half of its time left.
+pub fn is_worth_signing(order: &Transaction, now: TimeMs) -> bool {
+    let closes = closes_at(order);
+    let needed_ms = MINUTE_MS.min(closes.since_ms(opened_at(order)) / 2);
+    check_is_open(order, now).is_ok() && closes.since_ms(now) >= needed_ms
+}
+
+fn check_is_open(order: &Transaction, now: TimeMs) -> Result<(), OrderRefusal> {
+    if now >= closes_at(order) {
+        return Err(OrderRefusal::NotOpen(now));
+    }
+    if opened_at(order) > now.plus_ms(CLOCK_SKEW_MS) {
+        return Err(OrderRefusal::ValidTooLong {
+            valid_until: order.valid_until,
+            now,
+        });
+    }
+    Ok(())
 }
 
 /// One operator's verified signature of an order.
@@ -80,6 +103,11 @@ pub enum Added {
 pub enum OrderRefusal {
     #[error("the order is not open at {0}; repeat the command to open a new one")]
     NotOpen(TimeMs),
+    #[error(
+        "an order must expire within an hour, but this one is valid until {valid_until}, and the \
+         time is {now}"
+    )]
+    ValidTooLong { valid_until: TimeMs, now: TimeMs },
     #[error("this operator has signed a newer order for the same scope")]
     Superseded,
     #[error("this operator has signed open orders for {MAX_ORDERS_PER_OPERATOR} scopes already")]
@@ -106,9 +134,7 @@ impl OpenOrders {
         now: TimeMs,
     ) -> Result<Added, OrderRefusal> {
         self.retain(|held| now < closes_at(&held.order));
-        if now >= closes_at(&new.order) || opened_at(&new.order) > now.plus_ms(CLOCK_SKEW_MS) {
-            return Err(OrderRefusal::NotOpen(now));
-        }
+        check_is_open(&new.order, now)?;
 
         let operator = new.signature.key;
         let order = self.with_all_signatures(&new);
@@ -180,7 +206,7 @@ impl OpenOrders {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_ledger::features::freeze::verify_freeze_command;
+    use mesh30k_ledger::features::freeze::{MAX_FREEZE_MS, verify_freeze_command};
     use mesh30k_ledger::keys::SecretKey;
     use mesh30k_ledger::operation::Freeze;
     use mesh30k_ledger::operators::Operators;
@@ -207,7 +233,8 @@ mod tests {
             until,
         });
         let account = AccountId::of_scope(scope);
-        let order = Transaction::new(&context, account, opened.0, until, Uftns::ZERO, freeze);
+        let expiry = opened.plus_ms(ORDER_OPEN_MS);
+        let order = Transaction::new(&context, account, opened.0, expiry, Uftns::ZERO, freeze);
         OrderSignature {
             id: order.id(),
             scope,
@@ -249,11 +276,40 @@ mod tests {
             orders.add(global(2, NOW), 2, late),
             Err(OrderRefusal::NotOpen(late))
         );
+    }
+
+    #[test]
+    fn order_that_is_valid_for_longer_than_an_hour_is_refused() {
+        let mut orders = OpenOrders::default();
+        let skewed = NOW.plus_ms(CLOCK_SKEW_MS);
+        orders.add(global(1, skewed), 2, NOW).unwrap();
+
+        let postdated = global(2, skewed.plus_ms(1));
+        let valid_until = postdated.order.valid_until;
+        assert!(!is_worth_signing(&postdated.order, NOW));
         assert_eq!(
-            orders.add(global(2, late), 2, NOW),
-            Err(OrderRefusal::NotOpen(NOW)),
-            "a postdated order would stay open for longer"
+            orders.add(postdated, 2, NOW),
+            Err(OrderRefusal::ValidTooLong {
+                valid_until,
+                now: NOW
+            })
         );
+    }
+
+    #[test]
+    fn order_that_is_about_to_close_is_not_worth_signing() {
+        let mut order = global(1, NOW).order;
+        let last = NOW.plus_ms(ORDER_OPEN_MS - MINUTE_MS);
+        assert!(is_worth_signing(&order, last));
+        assert!(!is_worth_signing(&order, last.plus_ms(1)));
+
+        order.op = Operation::Freeze(Freeze {
+            scope: Scope::Global,
+            reason: "shortest".into(),
+            until: NOW.plus_ms(MINUTE_MS),
+        });
+        assert!(is_worth_signing(&order, NOW.plus_ms(30_000)));
+        assert!(!is_worth_signing(&order, NOW.plus_ms(30_001)));
     }
 
     #[test]

@@ -95,14 +95,14 @@ fn ledger_is_authoritative_once_it_has_used_the_nonce() {
     let mut active = ActiveFreezes::new();
     active.on_freeze_command(order(1, Scope::Global, Some(UNTIL)), NOW);
     let agent = Scope::Agent(AgentId(7));
-    active.drop_settled(&[(Scope::Global, 1), (agent, 2)].into(), NOW);
+    active.drop_settled(&[(Scope::Global, 1), (agent, 2)].into());
     assert_eq!(
         [0, 1, 3].map(|next| active.free_nonce(Scope::Global, next)),
         [2, 2, 3]
     );
     assert_eq!(active.free_nonce(agent, 0), 0);
 
-    active.drop_settled(&[(Scope::Global, 2)].into(), NOW);
+    active.drop_settled(&[(Scope::Global, 2)].into());
     active.on_ledger(Height(5), [frozen(Scope::Global)]);
     assert_eq!(active.list(NOW), [frozen(Scope::Global)]);
     active.on_ledger(Height(6), []);
@@ -172,7 +172,7 @@ fn operators_can_thaw_their_own_freeze_while_the_ledger_is_halted() {
         active.is_provisionally_thawed(&own, TimeMs(u64::MAX), halted),
         "a postdated block"
     );
-    active.drop_settled(&[(Scope::Global, 2)].into(), NOW);
+    active.drop_settled(&[(Scope::Global, 2)].into());
     assert!(!active.is_provisionally_thawed(&own, block_time, halted));
 }
 
@@ -194,6 +194,79 @@ fn thaw_cancels_unrecorded_freeze_on_receipt() {
         "a replayed thaw does not end a later freeze"
     );
     assert_eq!(active.list(NOW).len(), 1);
+}
+
+/// The time at which the commands of [`expiring`] expire, long before [`UNTIL`].
+const EXPIRY: TimeMs = TimeMs(1_100_000);
+const EXPIRED: MeshTimeUs = MeshTimeUs(1_200_000_000);
+
+fn expiring(id: u8, until: Option<TimeMs>) -> FreezeCommand {
+    FreezeCommand {
+        valid_until: EXPIRY.plus_ms(id.into()),
+        ..order(id, Scope::Global, until)
+    }
+}
+
+fn holding(commands: impl IntoIterator<Item = FreezeCommand>) -> ActiveFreezes {
+    let mut active = ActiveFreezes::new();
+    for command in commands {
+        active.on_freeze_command(command, NOW);
+    }
+    active
+}
+
+#[test]
+fn unrecorded_freeze_outlives_its_transaction() {
+    let mut active = holding([expiring(1, Some(UNTIL))]);
+    assert!(!active.is_unrecordable(Scope::Global, NOW));
+
+    for block_time in [NOW.to_ms(), EXPIRED.to_ms()] {
+        active.drop_expired(block_time, EXPIRED);
+        assert_eq!(active.list(EXPIRED).len(), 1);
+        assert!(active.is_unrecordable(Scope::Global, EXPIRED));
+    }
+    active.drop_expired(NOW.to_ms(), end_us(UNTIL.plus_ms(1)));
+    assert_eq!(active.commands().count(), 0);
+}
+
+#[test]
+fn thawed_freeze_does_not_return_when_the_thaw_expires() {
+    // The second freeze is still valid, like one from a transaction file.
+    for freeze in [
+        expiring(1, Some(UNTIL)),
+        order(1, Scope::Global, Some(UNTIL)),
+    ] {
+        let mut active = holding([freeze, expiring(2, None)]);
+        for block_time in [NOW.to_ms(), EXPIRED.to_ms(), EXPIRED.to_ms()] {
+            active.drop_expired(block_time, EXPIRED);
+            assert_eq!(active.list(EXPIRED), []);
+        }
+    }
+}
+
+#[test]
+fn expired_thaw_lifts_a_recorded_freeze_until_the_ledger_resumes() {
+    let recorded = frozen(Scope::Global);
+    let mut active = holding([expiring(2, None)]);
+    active.drop_expired(NOW.to_ms(), EXPIRED);
+    assert!(active.is_provisionally_thawed(&recorded, NOW.to_ms(), EXPIRED));
+
+    // The next thaw then has the same nonce on every node, whether or not it had this one.
+    active.drop_expired(EXPIRED.to_ms(), EXPIRED);
+    assert_eq!(active.free_nonce(Scope::Global, 2), 2);
+}
+
+#[test]
+fn expired_freeze_that_a_vote_has_thawed_is_dropped() {
+    let mut active = holding([expiring(1, Some(UNTIL))]);
+    let bar = FreezeBar {
+        scope: Scope::Global,
+        proposal: ProposalId(1),
+        until: UNTIL,
+    };
+    active.drop_overruled(&operators(OPERATOR), &[bar]);
+    active.drop_expired(EXPIRED.to_ms(), EXPIRED);
+    assert_eq!(active.commands().count(), 0, "a restart would revive it");
 }
 
 #[test]

@@ -94,7 +94,7 @@ impl FreezeHandle {
             Added::Known(_) => Ok(ValidationResult::Ignore),
             Added::Open(_) => Ok(ValidationResult::Accept),
             Added::Complete(command) => {
-                self.apply_command(command.clone())?;
+                self.apply_command(command.clone(), self.0.transport.now().to_ms())?;
                 self.gossip(&command);
                 Ok(ValidationResult::Accept)
             }
@@ -114,7 +114,9 @@ impl FreezeHandle {
             threshold: 1,
             keys: rules.operators.keys.clone(),
         };
-        let FreezeCommand { id, scope, .. } = self.verify(&any_operator, &rules.bars, signed)?;
+        let now = self.0.transport.now().to_ms();
+        let FreezeCommand { id, scope, .. } =
+            self.verify(&any_operator, &rules.bars, signed, now)?;
         Ok(OrderSignature {
             order: signed.tx.clone(),
             id,

@@ -8,12 +8,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mesh30k_consensus::raft::OffenceKind;
+use mesh30k_ledger::features::freeze::FreezeCommandError;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
+use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId, TimeMs};
 use mesh30k_membership_core::conflict::Quarantine;
 use mesh30k_membership_core::fencing::FencingToken;
+use mesh30k_membership_core::freeze::orders::closes_at;
 use mesh30k_membership_core::lead::Lease;
-use mesh30k_p2p::RequestError;
+use mesh30k_p2p::{RequestError, ValidationResult};
 use mesh30k_runtime::lanes;
 
 use super::{FreezeError, MeshHandle};
@@ -543,6 +546,51 @@ async fn freeze_applies_on_receipt_and_thaw_reaches_all_nodes() {
     let stranger = world.signed_by_non_operator(Operation::Thaw(Thaw { scope, reason }));
     let refused = nodes[0].handle().freezes().submit(stranger);
     assert!(matches!(refused, Err(FreezeError::Order(_))), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kept_signature_cannot_complete_a_closed_order() {
+    let world = World::with_two_operators();
+    let nodes = world.start().await;
+    let mesh = nodes[0].handle();
+    let freezes = mesh.freezes();
+    let now = mesh.now().to_ms();
+    let freeze = Operation::Freeze(Freeze {
+        scope: Scope::Global,
+        reason: "drill".to_owned(),
+        until: now.plus_ms(86_400_000),
+    });
+
+    // The ledger accepts an order up to its close, and no longer.
+    let [.., command] = world.order(freeze.clone(), now.plus_ms(60_000));
+    let closes = closes_at(&command.tx);
+    assert_eq!(world.check(&command, closes), Ok(()));
+    let late = world.check(&command, closes.plus_ms(1));
+    assert!(matches!(late, Err(Rejection::Expired { .. })), "{late:?}");
+
+    let [kept, second, command] = world.order(freeze, TimeMs(now.0 - 1_000));
+    let verdicts = [
+        freezes.on_order_gossip(&kept.to_bytes()),
+        freezes.on_order_gossip(&second.to_bytes()),
+        freezes.on_gossip(&command.to_bytes()),
+    ];
+    assert!(matches!(
+        verdicts,
+        [
+            ValidationResult::Ignore,
+            ValidationResult::Ignore,
+            ValidationResult::Ignore
+        ]
+    ));
+    let refused = freezes.submit(command);
+    assert!(
+        matches!(
+            refused,
+            Err(FreezeError::Order(FreezeCommandError::Expired { .. }))
+        ),
+        "{refused:?}"
+    );
+    assert_eq!(freezes.view().list(mesh.now()), []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

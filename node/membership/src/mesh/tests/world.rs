@@ -10,7 +10,7 @@ use mesh30k_consensus::group::{GroupId, StoreId};
 use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::execute::execute;
+use mesh30k_ledger::execute::{Zip215, check, execute};
 use mesh30k_ledger::features::topology::{AgentRegistration, NodeRegistration, SectorDigests};
 use mesh30k_ledger::finality::{Header, Validator, ValidatorSet};
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools};
@@ -21,6 +21,7 @@ use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::Parameters;
 use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
+use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{MemoryState, StateError};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
@@ -69,6 +70,10 @@ fn account_of(key: &SecretKey) -> AccountId {
 
 fn operator() -> SecretKey {
     key(1_000)
+}
+
+fn second_operator() -> SecretKey {
+    key(1_001)
 }
 
 fn transport_seed(node: u64) -> [u8; 32] {
@@ -177,7 +182,19 @@ pub(super) struct World {
 impl World {
     /// Creates nodes 1 to `nodes`. Nodes 1 to `hosts` register agents, all in sector 0.
     pub(super) fn new(nodes: u64, hosts: u64) -> Self {
-        let genesis = genesis(nodes);
+        Self::of(genesis(nodes), nodes, hosts)
+    }
+
+    /// Creates one node, on a network whose two operators must both sign.
+    pub(super) fn with_two_operators() -> Self {
+        let mut genesis = genesis(1);
+        genesis.operators.keys.push(second_operator().public());
+        genesis.operators.keys.sort();
+        genesis.operators.threshold = 2;
+        Self::of(genesis, 1, 1)
+    }
+
+    fn of(genesis: Genesis, nodes: u64, hosts: u64) -> Self {
         // Register at genesis time. A node counts as present on its registration day, so a recent
         // registration would override the voters' absence reports.
         let came_ms = genesis.time.0;
@@ -236,6 +253,25 @@ impl World {
     pub(super) fn signed(&self, op: Operation, nonce: u64) -> SignedTransaction {
         self.transaction(&operator(), op, nonce)
             .sign(&[&operator()])
+    }
+
+    /// Returns an order with the first operator's signature, with the second's, and with both.
+    pub(super) fn order(&self, op: Operation, valid_until: TimeMs) -> [SignedTransaction; 3] {
+        let order = Transaction {
+            valid_until,
+            ..self.transaction(&operator(), op, 0)
+        };
+        [
+            order.clone().sign(&[&operator()]),
+            order.clone().sign(&[&second_operator()]),
+            order.sign(&[&operator(), &second_operator()]),
+        ]
+    }
+
+    /// Returns whether a block at the time `now` would accept a transaction.
+    pub(super) fn check(&self, signed: &SignedTransaction, now: TimeMs) -> Result<(), Rejection> {
+        self.ledger
+            .read(|state| check(state, now, signed, &Zip215).unwrap())
     }
 
     /// Signs `op` with the account of a node that is not an operator.
