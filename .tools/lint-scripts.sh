@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Checks shell scripts with ShellCheck, and Python files with Ruff and mypy. It skips those in unlinted-scripts.txt.
+# Checks shell scripts with ShellCheck, Python files with Ruff and mypy, and the example client's types with TypeScript.
+# It skips those in unlinted-scripts.txt. lint.test.js and types.test.js in tests/page run ESLint and check the dashboard's types.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 checkers=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/checkers
@@ -16,3 +17,6 @@ scripts '*.sh' | xargs -r shellcheck --external-sources
 scripts '*.py' | xargs -r "$checkers/bin/ruff" check --quiet --no-cache
 # Scripts in different folders may have the same name, so mypy gets one at a time.
 scripts '*.py' | xargs -r -n 1 "$checkers/bin/mypy" --strict --no-error-summary --cache-dir "$checkers/mypy-cache"
+# TypeScript looks for libraries beside a file, so it checks a copy.
+cp cli/examples/pay/pay.js "$checkers"
+(cd "$checkers" && node_modules/.bin/tsc --noEmit --strict --checkJs --target esnext --module nodenext --types node pay.js)
