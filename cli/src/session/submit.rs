@@ -6,6 +6,8 @@ use std::path::Path;
 use anyhow::{Result, ensure};
 use mesh30k_api::explorer::Page;
 use mesh30k_api::transactions::{DryRunRow, TransactionRow};
+use mesh30k_client::ClientError;
+use mesh30k_client::gateway::GatewayError;
 use mesh30k_client::journal::Repeat;
 use mesh30k_client::transaction_file::{DraftOptions, OpenFiles, TransactionFile};
 use mesh30k_ledger::operation::Operation;
@@ -68,7 +70,10 @@ impl Session {
             WriteMode::Send => {
                 // Once it is signed, no gateway can prove that it was refused.
                 if self.gateway_client()?.is_some() {
-                    self.check_would_succeed(key, &op)?;
+                    match self.check_would_succeed(key, &op) {
+                        Err(error) if is_too_large_to_prove(&error) => {}
+                        checked => checked?,
+                    }
                 }
                 self.warn_of_open_files(key)?;
                 let wallet = self.wallet(key)?;
@@ -249,6 +254,15 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// Returns whether a dry run reads more records than a witness may have, as a large batch does.
+fn is_too_large_to_prove(error: &anyhow::Error) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(ClientError::Gateway(GatewayError::NoAnswer { refusal: Some(problem), .. }))
+            if problem.status == 413
+    )
 }
 
 /// Calls `simulate` with the account's next nonce. A node sends transactions of its own. If one has

@@ -36,7 +36,7 @@ use mesh30k_api::problem::Problem;
 use mesh30k_api::routes::Request;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::types::Height;
+use mesh30k_ledger::types::{Height, TxId};
 use mesh30k_types::json::parse_untrusted;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -82,7 +82,8 @@ pub enum GatewayError {
 pub struct Assurance {
     /// The gateway that gave the last answer.
     pub gateway: String,
-    /// The oldest state from which an answer was computed.
+    /// The oldest state from which an answer was computed, or the block of a transaction that this
+    /// client has sent since.
     #[serde(flatten)]
     pub state: Option<StateAge>,
     /// What was taken from a gateway without a proof.
@@ -117,6 +118,8 @@ pub(crate) struct LightClient {
     pool: Pool,
     /// The newest state that this process has verified.
     latest: Mutex<Option<Latest>>,
+    /// The last transaction that this process has signed and sent.
+    sent: Mutex<Option<TxId>>,
     assurance: Mutex<Assurance>,
 }
 
@@ -144,6 +147,7 @@ impl ApiClient {
             memory,
             pool,
             latest: Mutex::default(),
+            sent: Mutex::default(),
             assurance: Mutex::default(),
         };
         Ok(Self {

@@ -74,7 +74,7 @@ impl Details {
         let Some(row) = self.submit(session, title, kind)? else {
             return Ok(Output::empty());
         };
-        Ok(self.opened(&row))
+        self.opened(session, &row)
     }
 
     /// Previews and submits the proposal. Returns `None` if nothing was sent; see
@@ -114,7 +114,7 @@ impl Details {
         session.submit(&self.key, propose)
     }
 
-    fn opened(&self, row: &TransactionRow) -> Output {
+    fn opened(&self, session: &Session, row: &TransactionRow) -> Result<Output> {
         let id = row.created.join(", ");
         let mut out = Output::new(row);
         out.line(format!(
@@ -123,9 +123,9 @@ impl Details {
         ));
         out.hint(format_args!(
             "Proposing is not voting. To vote, run: mesh30k gov vote {id} yes {}",
-            CommandLine::new("--key").arg(&self.key)
+            CommandLine::new("--key").arg(session.key_name(&self.key)?)
         ));
-        out
+        Ok(out)
     }
 }
 
@@ -172,7 +172,7 @@ impl Proposer {
             );
             return Ok(Output::empty());
         };
-        emit(self.details.opened(&row))?;
+        emit(self.details.opened(session, &row)?)?;
 
         let proposal: ProposalId = row
             .created

@@ -28,6 +28,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::proofs::LISTS;
 use super::{GatewayError, LightClient, UNPROVED, as_refusal, orders};
 use crate::ClientError;
 use crate::clock::wall_ms;
@@ -122,7 +123,7 @@ impl LightClient {
             return Err(GatewayError::NeedsNode.into());
         }
 
-        self.mark_unproved(&format!("the answer to {route}"));
+        self.mark_unproved(&subject_of(route));
         let LongPoll { wait_ms } = call.query()?;
         self.claim(request, Wait { wait_ms }.duration())
     }
@@ -133,6 +134,17 @@ impl LightClient {
         question: &Question,
     ) -> Result<A, ClientError> {
         serde_json::from_value(self.prove(question)?).map_err(malformed)
+    }
+}
+
+/// Names what a route tells, for the list of what is not proved.
+fn subject_of(route: Route) -> String {
+    if route == routes::CHAIN.route() {
+        "the verdict on health".to_owned()
+    } else if route == routes::NODES.route() || route == routes::NODE.route() {
+        "the names and records of nodes".to_owned()
+    } else {
+        format!("the answer to {route}")
     }
 }
 
@@ -218,7 +230,7 @@ fn dry_run(light: &LightClient, call: &Call<'_>) -> Answer {
 fn proposals(light: &LightClient, call: &Call<'_>) -> Answer {
     let query: ProposalsQuery = call.query()?;
     let voters = voters(query.voters.as_deref())?;
-    light.mark_unproved("that its lists are complete");
+    light.mark_unproved(LISTS);
     let claimed: ProposalPage = light.claim(call.request, Duration::ZERO)?;
     let counts: Vec<Count> = claimed.proposals.iter().take(PAGE_MAX).map(count).collect();
 

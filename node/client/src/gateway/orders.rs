@@ -61,6 +61,7 @@ impl LightClient {
         own: &SignedTransaction,
     ) -> Result<FreezeOrderRow, ClientError> {
         let operators = self.latest()?.operators;
+        *self.sent.lock() = Some(own.id());
         let claimed: Vec<FreezeOrderRow> = self.claims(request)?;
         let orders = self.best_signed(claimed, &operators)?;
         let order = orders.get(&own.id()).unwrap_or(own);

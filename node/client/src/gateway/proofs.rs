@@ -1,6 +1,7 @@
 //! Fetches proofs of states, blocks and transactions, and checks them against the verified chain.
 
 use std::error::Error;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::blocks::BlockName;
@@ -24,11 +25,19 @@ use super::{Fault, GatewayError, LightClient, StateAge, as_refusal, decode};
 use crate::clock::wall_ms;
 use crate::{ApiClient, ChainHead, ClientError};
 
+/// Time for which the records of a witness answer further questions. A command reads the same
+/// account several times before it signs.
+const REUSE_MS: u64 = 500;
+pub(super) const LISTS: &str = "the completeness of lists";
+
 /// The newest state that a process has verified.
 #[derive(Clone)]
 pub(super) struct Latest {
     height: Height,
     time: TimeMs,
+    witness: Arc<Witness>,
+    /// The end of the witness's reuse, by this machine's clock.
+    reuse_until_ms: u64,
     pub(super) operators: Operators,
 }
 
@@ -43,6 +52,23 @@ struct Proven {
 impl Latest {
     fn age_ms(&self) -> u64 {
         wall_ms().saturating_sub(self.time.0)
+    }
+
+    /// Answers another question, if it reads only records that the witness has.
+    fn reuse(self, question: &Question) -> Option<Proven> {
+        if wall_ms() >= self.reuse_until_ms {
+            return None;
+        }
+        let state = self.witness.open().ok()?;
+        let answer = question.answer(&state);
+        if state.has_scanned() || matches!(answer, Err(ViewError::State(_))) {
+            return None;
+        }
+        Some(Proven {
+            after: self,
+            answer,
+            has_scanned: false,
+        })
     }
 }
 
@@ -73,9 +99,13 @@ impl LightClient {
 
     /// Answers a question from proven records.
     pub(super) fn prove(&self, question: &Question) -> Result<Value, ClientError> {
-        let proven = self.fetch_proven(question)?;
+        let latest = self.latest.lock().clone();
+        let proven = match latest.and_then(|latest| latest.reuse(question)) {
+            Some(proven) => proven,
+            None => self.fetch_proven(question)?,
+        };
         if proven.has_scanned {
-            self.mark_unproved("that its lists are complete");
+            self.mark_unproved(LISTS);
         }
         proven.answer.map_err(|error| {
             ClientError::Refused(match error {
@@ -87,7 +117,7 @@ impl LightClient {
 
     fn fetch_proven(&self, question: &Question) -> Result<Proven, ClientError> {
         let request = routes::WITNESS.with(question).into_request()?;
-        let check = |gateway: &ApiClient, witness| self.check_witness(gateway, question, &witness);
+        let check = |gateway: &ApiClient, witness| self.check_witness(gateway, question, witness);
         let mut proven = self.ask(&request, Duration::ZERO, check)?;
 
         // An old block means that the chain has halted, or that this gateway withholds the newer
@@ -116,14 +146,14 @@ impl LightClient {
         &self,
         gateway: &ApiClient,
         question: &Question,
-        witness: &Witness,
+        witness: Witness,
     ) -> Result<Proven, Fault> {
         let Witness {
             header,
             commitment,
             certificate,
             ..
-        } = witness;
+        } = &witness;
         let state = witness.open().map_err(Fault::invalid)?;
         let operators = query::operators(&state).map_err(Fault::invalid)?;
 
@@ -144,6 +174,8 @@ impl LightClient {
             after: Latest {
                 height: header.height,
                 time: header.time,
+                witness: Arc::new(witness),
+                reuse_until_ms: wall_ms().saturating_add(REUSE_MS),
                 operators,
             },
             answer,
@@ -230,6 +262,10 @@ impl LightClient {
             Ok(verified.changes_for(&self.anchor, certificate).to_vec())
         })?;
 
+        // The block may be newer than the last witness.
+        if let Some(latest) = &mut *self.latest.lock() {
+            latest.reuse_until_ms = 0;
+        }
         if age == Age::Newest {
             self.note_age(header.height, wall_ms().saturating_sub(header.time.0));
         }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use mesh30k_api::routes::{self, Request};
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_api::wait::Wait;
+use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::types::TxId;
 
-use super::{ATTEMPTS, Fault, GatewayError, LightClient, RETRY_PAUSE, decode, no_answer};
+use super::{ATTEMPTS, Fault, GatewayError, LightClient, RETRY_PAUSE, StateAge, decode, no_answer};
 use crate::ClientError;
 use crate::attempt::has_used_nonce;
 use crate::clock::wall_ms;
@@ -28,6 +29,7 @@ impl LightClient {
         request: &Request,
         id: TxId,
     ) -> Result<TransactionRow, ClientError> {
+        *self.sent.lock() = Some(id);
         let mut attempts = 1;
         loop {
             let mut faults = Vec::new();
@@ -73,7 +75,11 @@ impl LightClient {
             let claimed: TransactionRow = self.ask(&request, poll.duration(), |_, row| Ok(row))?;
             match self.receipt(id) {
                 Ok(receipt) if has_used_nonce(&receipt.outcome) => {
-                    let height = receipt.finality.header.height;
+                    let Header { height, time, .. } = receipt.finality.header;
+                    if *self.sent.lock() == Some(id) {
+                        let age_ms = wall_ms().saturating_sub(time.0);
+                        self.assurance.lock().state = Some(StateAge { height, age_ms });
+                    }
                     return Ok(TransactionRow::of_outcome(id, height, &receipt.outcome));
                 }
                 Ok(_) | Err(ClientError::Gateway(GatewayError::NoAnswer { .. })) => {}

@@ -1,5 +1,6 @@
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{RotateKey, Thaw, Transfer};
+use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, Scope, Uftns};
 
 use super::*;
