@@ -157,7 +157,7 @@ fn starting() -> ApiError {
 
 fn unavailable() -> ApiError {
     ApiError::unavailable(
-        "this gateway's node cannot take the request now, because its mempool is full or it has \
+        "this gateway's node cannot take the request now, because it is busy, catching up or \
          stopped; retry later, or use another gateway",
     )
 }

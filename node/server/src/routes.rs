@@ -204,7 +204,7 @@ impl<T: JsonSchema> OperationOutput for Submitted<T> {
 mod tests {
     use std::any::type_name;
 
-    use mesh30k_api::routes::{DASHBOARD, DASHBOARD_FILE, MCP, ROUTES, Raw, Text};
+    use mesh30k_api::routes::{DASHBOARD, DASHBOARD_FILE, EXPLORER, MCP, ROUTES, Raw, Text};
 
     use crate::server::routes;
 
@@ -232,7 +232,12 @@ mod tests {
         let mut served = all.undescribed;
         served.extend(all.described.iter().map(|described| described.route));
         // The dashboard and the MCP server have their own routers.
-        served.extend([DASHBOARD.route(), DASHBOARD_FILE.route(), MCP.route()]);
+        served.extend([
+            DASHBOARD.route(),
+            DASHBOARD_FILE.route(),
+            EXPLORER.route(),
+            MCP.route(),
+        ]);
 
         for route in ROUTES {
             assert!(served.contains(route), "{route} has no handler");

@@ -64,7 +64,13 @@ fn admitted_with(auth: &Auth, token: &str) -> Vec<String> {
 
 /// Like [`admitted`], without the probes and the dashboard's files, which are always open.
 fn admitted_to_data(auth: &Auth, headers: &[(&str, &str)]) -> Vec<String> {
-    let always_open = ["GET /healthz", "GET /readyz", "GET /", "GET /page/{*file}"];
+    let always_open = [
+        "GET /healthz",
+        "GET /readyz",
+        "GET /",
+        "GET /explorer",
+        "GET /page/{*file}",
+    ];
     let (open, data): (Vec<String>, Vec<String>) = admitted(auth, headers)
         .into_iter()
         .partition(|route| always_open.contains(&route.as_str()));
