@@ -20,8 +20,8 @@ export function launch() {
   return tool('playwright-core').chromium.launch({ executablePath: places.find(existsSync), args });
 }
 
-/** Opens an isolated browser context that records its pages' requests and errors. */
-export async function newWindow(browser, options) {
+/** Opens an isolated browser context that records its pages' requests and errors. With `isGateway`, `/` is a front page. */
+export async function newWindow(browser, { isGateway = false, ...options } = {}) {
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, reducedMotion: 'reduce', ...options });
   const [requests, complaints] = [[], []];
   context.setDefaultTimeout(WAIT_MS);
@@ -31,7 +31,9 @@ export async function newWindow(browser, options) {
   // Serve the dashboard from disk, so that edits need no rebuild.
   if (process.env.PAGE_FROM_DISK) {
     const file = (url) => `${ROOT}node/server/dashboard/${new URL(url).pathname.replace(/^\/(mesh\/)?(page\/)?/, '') || 'index.html'}`;
-    await context.route(/:\d+\/(mesh\/)?(page\/.*|#.*)?$/, (route) => route.fulfill({ path: file(route.request().url()) }));
+    const served = isGateway ? /:\d+\/page\// : /:\d+\/(mesh\/)?(page\/.*|#.*)?$/;
+    await context.route(served, (route) => route.fulfill({ path: file(route.request().url()) }));
+    await context.route(/:\d+\/explorer(#.*)?$/, (route) => route.fulfill({ path: `${ROOT}node/server/dashboard/explorer/index.html` }));
   }
   async function open(url) {
     const page = await context.newPage();

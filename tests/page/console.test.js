@@ -179,7 +179,7 @@ test('every page is accessible and fits a phone', async () => {
   const views = [
     ['#/', '#recent', /judge/], ['#/nodes', '#meters', /Memory/], ['#/nodes/1', '#node-agents', /shout/], ['#/agents', '#agent-list', /judge/],
     ['#/agents/shout', '#log', /\w/], ['#/tasks', '#reviews', /One more/], [task, '#result', /stdout/], ['#/events', '#event-body', /\w/],
-    ['#/governance', '#validator-facts', /ana/], ['#/map', '#legend', /up/],
+    ['#/governance', '#validator-list', /ana/], ['#proposal/1', '#record-view', /1 vote/], ['#/map', '#legend', /up/],
   ];
   for (const [hash, selector, words] of views) {
     await page.goto(`${ana.api}/${hash}`);

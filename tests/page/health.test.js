@@ -37,7 +37,7 @@ async function within(change, checks, ms = LIMIT_MS) {
 }
 const settles = (checks) => within(() => {}, checks, SETUP_MS);
 
-/** Launches a test network with one volunteer, and opens the founder's public page. */
+/** Launches a test network with one volunteer, and opens the founder's front page and its explorer. */
 async function publicNetwork(context, validators) {
   const address = `127.0.0.1:${await freePort()}`;
   const founder = await machine(program, null, ['network', 'launch', 'harbour', '--address', '127.0.0.1', '--set', `network.publish=${address}`,
@@ -52,9 +52,11 @@ async function publicNetwork(context, validators) {
   await settles([async () => assert.match(await founder.run('gov', 'info', 'validators'), new RegExp(` ${validators} validator`))]);
 
   const fetched = (words) => async () => assert.match(await (await fetch(`http://${address}/`)).text(), words);
-  await settles([fetched(new RegExp(`data-node="${validators + 1}"`))]);
-  const tab = await (await newWindow(browser)).open(`http://${address}/`);
-  return { founder, others, volunteer, tab, publicPage: (words) => [fetched(words), says(tab, '#verdict', words)] };
+  await settles([fetched(new RegExp(`<b>${validators + 1} of ${validators + 1}</b>`))]);
+  const visitor = await newWindow(browser, { isGateway: true });
+  const tab = await visitor.open(`http://${address}/`);
+  const explorer = await visitor.open(`http://${address}/explorer#nodes`);
+  return { founder, others, volunteer, tab, explorer, publicPage: (words) => [fetched(words), says(tab, '#verdict', words), says(explorer, '#health', words)] };
 }
 
 async function privateMesh(context, names, validators) {
@@ -66,31 +68,31 @@ async function privateMesh(context, names, validators) {
 }
 
 test('public network with one validator', async (context) => {
-  const { founder, volunteer, tab, publicPage } = await publicNetwork(context, 1);
+  const { founder, volunteer, tab, explorer, publicPage } = await publicNetwork(context, 1);
   const [atFounder, atVolunteer] = [await viewsOf(founder), await viewsOf(volunteer)];
   const nodes = await (await newWindow(browser)).open(await founder.login());
   await nodes.click('#nodes-tile');
-  const listed = (words) => [says(nodes, '#node-list tbody tr:nth-child(2)', words), says(tab, '[data-node="2"]', words)];
-  const well = [...atFounder('ok'), ...atVolunteer('ok'), ...publicPage(/The chain is running/), ...listed(/online|direct|behind NAT/)];
+  const listed = (words) => [says(nodes, '#node-list tbody tr:nth-child(2)', words), says(explorer, 'tbody tr:nth-child(2)', words)];
+  const well = [...atFounder('ok'), ...atVolunteer('ok'), ...publicPage(/The chain is running/), ...listed(/online/)];
   await settles(well);
 
-  await within(volunteer.kill, [...listed(/offline/), async () => assert.match(await founder.run('status'), /offline: node 2/)]);
+  await within(volunteer.kill, [...listed(/offline/), says(tab, '.tiles', /1 of 2/), async () => assert.match(await founder.run('status'), /offline: node 2/)]);
   await within(() => {}, [...atFounder('ok'), ...publicPage(/The chain is running/)]);
-  await within(volunteer.restart, [...well, async () => assert.doesNotMatch(await tab.textContent('[data-node="2"]'), /offline/)]);
+  await within(volunteer.restart, [...well, says(tab, '.tiles', /2 of 2/)]);
 
-  await within(founder.kill, [...atVolunteer('fail'), says(tab, '#verdict', /No response/), says(nodes, '#health', /No response/)]);
+  await within(founder.kill, [...atVolunteer('fail'), says(tab, '#verdict', /No response/), says(explorer, '#health', /No response/), says(nodes, '#health', /No response/)]);
   await within(founder.restart, well);
 });
 
 test('public network with three validators', async (context) => {
-  const { founder, others: [second, third], volunteer, tab, publicPage } = await publicNetwork(context, 3);
+  const { founder, others: [second, third], volunteer, explorer, publicPage } = await publicNetwork(context, 3);
   const [atFounder, atVolunteer] = [await viewsOf(founder), await viewsOf(volunteer)];
   const everywhere = (level) => [...atFounder(level), ...atVolunteer(level)];
   const well = [...everywhere('ok'), ...publicPage(/The chain is running/)];
   await settles(well);
 
   const missed = [founder, volunteer].map((node) => async () => assert.match(await node.run('gov', 'info', 'validators'), /^ *3 +[1-9].*validator 3 is offline/ms));
-  await within(third.kill, [...everywhere('warn'), ...publicPage(/Degraded/), says(tab, '[data-node="3"]', /offline/), ...missed]);
+  await within(third.kill, [...everywhere('warn'), ...publicPage(/Degraded/), says(explorer, 'tbody tr:nth-child(3)', /offline/), ...missed]);
   await within(second.kill, [...everywhere('fail'), ...publicPage(/sees no new blocks/)]);
   await within(() => [second, third].forEach((node) => node.restart()), well);
 });

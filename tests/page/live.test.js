@@ -125,8 +125,9 @@ test('proposals are previewed, opened and shown with their details', async () =>
   // On a local testnet, the validators are the reviewers.
   await net.run('gov', 'review', '4', 'concerns', '<i>Vague</i>', '--key', `${net.nodes[0].data_dir}/keys/account.key`);
   await page.getByText('Details of proposal 4').click();
-  await shows(page, '#votes', /ProposeraliceTrackordinary.*Quorum.*Turnout.*Deadline.*<b>Be kind<\/b>\nAlways\\u202econcerns.*<i>Vague<\/i>/);
+  await shows(page, '#record-view', /<b>Be kind<\/b>\nAlways\\u202e.*ProposeraliceTrackordinary.*Deadline.*concerns.*<i>Vague<\/i>.*Turnout.*quorum/);
   await isAccessible(page);
+  await visit('Governance');
 });
 
 test('a delegate votes for a key until the delegation is revoked', async () => {

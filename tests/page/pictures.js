@@ -1,5 +1,6 @@
-// node tests/page/pictures.js PROGRAM [private|testnet]: saves docs/figures/page-*.png. `make pictures` runs it.
-// `private` shows a busy private mesh, and `testnet` a local test network with paid work and faults. The default is both.
+// node tests/page/pictures.js PROGRAM [private|testnet|public]: saves docs/figures/page-*.png. `make pictures` runs it.
+// `private` shows a busy private mesh, and `testnet` a local test network with paid work and faults.
+// `public` shows the front page and the explorer of a launched network. The default is all.
 // FIGURES sets another folder. Needs .tools/browser.sh, pngquant and the font Inter.
 
 import assert from 'node:assert/strict';
@@ -7,6 +8,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { ROOT, eventually, launch, newWindow, shows } from './browser.js';
+import { joinFrom, launchNetwork } from './launched.js';
 import { checkModels, serveModels } from './models.js';
 import { network } from './network.js';
 import { runPaidWork } from './paid-work.js';
@@ -147,6 +149,32 @@ async function lab() {
   [ana, ben].forEach(({ end }) => end());
 }
 
+/** Takes the front page and the explorer of a launched network with three nodes, some work and a vote. */
+async function launched() {
+  const { founder, url } = await launchNetwork(program);
+  const page = await (await newWindow(browser, { viewport: DESKTOP, isGateway: true })).open(url);
+  await take('front-phone', page, { size: PHONE });
+
+  const [ben, cem] = [await joinFrom(program, page), await joinFrom(program, page)];
+  await founder.run('node', 'profile', '--name', 'Harbour Lab', '--contact', 'ops@example.org');
+  await ben.run('run', 'builtin:toolbox', '--remote', '--', 'spin', '100');
+  await founder.run('wallet', 'send', '30000000', ben.account);
+  await founder.run('wallet', 'send', '12000000', cem.account);
+  await founder.run('gov', 'propose', 'parameters', 'Give voters three days', 'voting_ms=3d', '--description', 'An hour is too short for voters in other time zones.');
+  await eventually(() => ben.run('gov', 'vote', '1', 'yes', '--reason', 'I missed the last two votes.'));
+  await eventually(() => cem.run('gov', 'vote', '1', 'no', '--reason', 'One day would be enough.'));
+
+  await page.goto(`${url}explorer#proposal/1`);
+  await shows(page, '[aria-label=Votes]', /2 in all/);
+  await take('proposal', page, { colorScheme: 'dark' });
+  await page.goto(`${url}explorer`);
+  await shows(page, '.record', /Newest blocks/);
+  await take('explorer', page, { size: { ...DESKTOP, height: 1150 } });
+  await page.close();
+  [founder, ben, cem].forEach(({ end }) => end());
+}
+
+if (!which || which === 'public') await launched();
 if (!which || which === 'private') await lab();
 if (!which || which === 'testnet') await withTestnet(testnet);
 await browser.close();

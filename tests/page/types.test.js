@@ -13,16 +13,20 @@ const OPTIONS = {
 };
 const description = () => JSON.parse(readFileSync(process.env.OPENAPI ?? `${ROOT}docs/openapi.json`));
 
-async function errors(api) {
+/** Returns the type errors of the scripts whose paths start with `folder`. */
+async function errors(api, options = OPTIONS, folder = PAGE) {
   const types = openapi.astToString(await openapi.default(api));
-  const host = ts.createCompilerHost(OPTIONS);
+  const host = ts.createCompilerHost(options);
   host.readFile = (path) => (path === `${PAGE}api.d.ts` ? types : ts.sys.readFile(path));
   host.fileExists = (path) => host.readFile(path) !== undefined;
-  const files = readdirSync(PAGE).filter((name) => /\.[jt]s$/.test(name)).map((name) => PAGE + name);
-  return ts.formatDiagnostics(ts.getPreEmitDiagnostics(ts.createProgram(files, OPTIONS, host)), host);
+  const files = readdirSync(PAGE, { recursive: true }).filter((name) => /\.[jt]s$/.test(name)).map((name) => PAGE + name);
+  const found = ts.getPreEmitDiagnostics(ts.createProgram(files, options, host));
+  return ts.formatDiagnostics(found.filter(({ file }) => folder === PAGE || file?.fileName.startsWith(folder)), host);
 }
 
 test('the dashboard reads only fields that the API describes', async () => assert.equal(await errors(description()), ''));
+
+test('the explorer passes the strict checks', async () => assert.equal(await errors(description(), { ...OPTIONS, strict: true }, `${PAGE}explorer/`), ''));
 
 test('removing a response field causes a type error', async () => {
   const api = description();

@@ -25,6 +25,17 @@ fn api_change_fails_dashboard_type_check() {
 }
 
 #[test]
+fn explorer_scripts_pass_eslint() {
+    let mut script = script("lint.test.js");
+    assert!(script.status().unwrap().success());
+}
+
+#[test]
+fn stranger_joins_from_the_front_page_and_finds_node_payment_and_vote() {
+    run_with_own_mesh("explorer.test.js");
+}
+
+#[test]
 fn dashboard_works_and_survives_node_restart() {
     let script = script("live.test.js");
     drive(script, TestMesh::start_with_open_votes(2, 1, 24));
@@ -191,7 +202,7 @@ fn script(name: &str) -> Command {
     command
 }
 
-/// Runs a script that starts a private mesh itself.
+/// Runs a script that starts its nodes itself.
 fn run_with_own_mesh(name: &str) {
     let mut script = script(name);
     assert!(

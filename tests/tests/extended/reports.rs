@@ -68,8 +68,8 @@ fn slis_are_reported_published_and_survive_restart() {
     for wanted in [
         &format!("of {enrolled} agents acted"),
         "Emulated agents: ",
-        "&lt;script&gt;",
-        "data-node=\"2\"",
+        "<b>2 of 2</b>",
+        "What joining does to your machine",
     ] {
         assert!(
             page.contains(wanted) && !page.contains("<script>"),

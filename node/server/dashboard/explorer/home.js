@@ -44,10 +44,10 @@ export async function homePage() {
         [panel('Newest blocks', [blockTable(blocks, validators, chain.now)], link('#blocks', 'All blocks'))],
         [
           proposals.length > 0 && panel('Open proposals', proposals.map((row) => proposalCard(row, chain.now)), link('#proposals', 'All proposals')),
-          panel('Validators', [validatorTable(validators)], link('#validators', 'About the validators')),
+          panel('Validators', [validatorTable(validators)], link('#validators', 'All validators')),
         ],
       ),
-      chart && panel('Carbon in the last 24 hours', [chart], link('#carbon', 'More about carbon')),
+      chart && panel('Carbon, last 24 h', [chart], link('#carbon', 'All carbon data')),
     ],
   };
 }

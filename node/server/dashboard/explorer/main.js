@@ -83,7 +83,8 @@ async function refresh() {
   mine.isLoading = true;
   try {
     // A click need not wait for the health, if the node's time is known.
-    const now = chain && !mine.triedAt && since(heardAt) < POLL_MS ? chain.now + since(heardAt) : await loadHealth();
+    const isClick = !mine.triedAt && !isUnreachable && since(heardAt) < POLL_MS;
+    const now = chain && isClick ? chain.now + since(heardAt) : await loadHealth();
     const view = mine.isFinal ? null : await loadPage({ ...mine.place, now });
     mine.error = null;
     if (view && mine === tab) {
@@ -94,6 +95,7 @@ async function refresh() {
   } catch (error) {
     // A TypeError is a bug in the explorer, not a failed request.
     if (error instanceof TypeError) reportError(error);
+    else if (!(error instanceof Refusal)) isUnreachable = true;
     mine.error = /** @type {Error} */ (error);
   }
   mine.isLoading = false;

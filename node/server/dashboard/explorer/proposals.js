@@ -122,7 +122,7 @@ function rules(detail, now) {
 
 /** @param {Api['ProposalRow']} row @param {Api['BallotRow'][]} ballots @returns {HTMLElement} */
 function ballotTable(row, ballots) {
-  return grid('Votes', [['Account'], ['Vote'], ['Own power', 'number']], ballots.map(({ account, choice, reason, ...ballot }) => {
+  return grid('Votes', [['Account'], ['Vote'], ['Own power', 'number extra']], ballots.map(({ account, choice, reason, ...ballot }) => {
     const weight = ballot.power ?? ballot.power_at_vote ?? null;
     return [[accountLink(account), reason && note(quoted(reason))], badge(choice, CHOICE_SEVERITIES[choice]), weight === null ? '–' : power(row, weight)];
   }));

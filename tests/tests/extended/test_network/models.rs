@@ -71,8 +71,9 @@ fn newcomer_without_a_model_asks_the_operators_and_is_told() {
 
     founder.shell.run_ok("network page --out public");
     let page = fs::read_to_string(founder.shell.home().join("public/index.html")).unwrap();
-    let (lead, _) = page.split_once("Last final block").unwrap();
-    for words in ["tiny <small>operator", "<h2>Programs", "<h2>Work"] {
-        assert!(lead.contains(words), "{words} in {page}");
+    for words in ["tiny <small>operator", r#"/explorer">Open the explorer"#] {
+        assert!(page.contains(words), "{words} in {page}");
     }
+    // The operators have published no program, and the page ranks no paid work.
+    assert!(!page.contains("<h2>Programs") && !page.contains("<h2>Work"));
 }

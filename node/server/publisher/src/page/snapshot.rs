@@ -71,6 +71,7 @@ impl Snapshot {
             panels.into_iter().flatten().collect::<Html>(),
             status.genesis,
             status.replay,
+            welcome.explorer_link(),
         );
         page.0
     }

@@ -38,13 +38,17 @@ impl Welcome<'_> {
         let panels = [
             self.with_node(),
             self.without_node(),
-            Some(panel(
-                "What joining does to your machine",
-                &html!(include_str!("effects.html")),
-            )),
+            Some(html!(include_str!("effects.html"))),
             Some(panel("Get the program", &installation)),
         ];
         panels.into_iter().flatten().collect()
+    }
+
+    /// Renders a short link to the explorer, if there is one.
+    pub(super) fn explorer_link(&self) -> Html {
+        self.explorer()
+            .map(|url| html!(r#"<a href="{}">Explorer</a>"#, url))
+            .into()
     }
 
     /// Renders the explorer's link and search field, if there is an explorer.
@@ -70,7 +74,7 @@ impl Welcome<'_> {
         let join = |url: &String| command(&CommandLine::new("mesh30k join").url(url).to_string());
         let (first, others) = self.join_urls.split_first()?;
         let benefit = if self.is_test_network() {
-            "Your node gets free FTNS, so you can run programs, pay and vote at once."
+            "Your node gets free FTNS, so you can run programs, pay, and vote on new proposals."
         } else {
             "Your node can then run programs on the network, and earn FTNS."
         };
