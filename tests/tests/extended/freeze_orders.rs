@@ -1,6 +1,7 @@
 //! Several operators freeze and thaw a network, each through their own node.
 
 mod expiry;
+mod gateway;
 mod lost_answers;
 mod timing;
 
