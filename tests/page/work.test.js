@@ -192,7 +192,7 @@ test("a login can repeat neither another person's job nor one that may reach the
 
 test('the page offers a member only what it may do', async () => {
   const bens = await screen.open((await ben.login()).replace('#token', '#/governance?token'));
-  await shows(bens, '#validator-facts', /ana/);
+  await shows(bens, '#validator-list', /ana/);
   const offered = await bens.locator('[data-order]:visible').allTextContents();
   assert.deepEqual(offered, ['Propose parameters…', 'Propose text…']);
 

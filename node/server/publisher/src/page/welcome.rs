@@ -120,8 +120,9 @@ impl Welcome<'_> {
                 .map(|line| command(&line.to_string()))
                 .collect::<Html>(),
             hint(
-                "Receive FTNS, pay and vote. Nothing keeps running, and the command checks the \
-                 gateway’s proofs. Running programs and the faucet need a node."
+                "Your account exists once someone has sent it FTNS. You can then pay and vote. \
+                 Nothing keeps running, and the command checks the gateway’s proofs. Running \
+                 programs and the faucet need a node."
             )
         ))
     }
