@@ -77,7 +77,10 @@ pub(crate) fn retry_while_down<T>(request: impl Fn() -> Result<T, ClientError>) 
         match request() {
             Err(error) if is_temporary(&error) => {
                 if attempt == 0 {
-                    note(format_args!("The node is not available. Waiting for it."));
+                    note(match error {
+                        ClientError::Gateway(_) => "No gateway is available. Waiting for one.",
+                        _ => "The node is not available. Waiting for it.",
+                    });
                 }
                 thread::sleep(RETRY_PAUSE);
             }

@@ -93,8 +93,8 @@ impl Source {
             *pinned == found,
             RefusedError(format!(
                 "the URL names the fingerprint {pinned}, but the server sent a network with \
-                 {found}, so the network was reset or the file was replaced in transit; ask its \
-                 operators for the current URL"
+                 {found}, so the URL is mistyped, the network was reset or the file was replaced in \
+                 transit; ask its operators for the current URL"
             ))
         );
         Ok(())

@@ -26,8 +26,9 @@ pub(crate) struct KnownNode {
     pub(crate) network: ChainId,
     pub(crate) genesis: Hash,
     pub(crate) is_running: bool,
-    /// If so, `api` is the first gateway, and `is_running` is true.
-    pub(crate) is_gateway: bool,
+    /// The user's name for an added network. `api` is then its first gateway, and `is_running` is
+    /// true.
+    pub(crate) added_as: Option<ChainId>,
     pub(crate) api: String,
     pub(crate) dir: PathBuf,
 }
@@ -40,7 +41,7 @@ impl KnownNode {
             network: genesis.chain,
             genesis: genesis.hash(),
             is_running: node.folder.holder().is_some(),
-            is_gateway: false,
+            added_as: None,
             api: node.api.to_string(),
             dir: node.folder.path().to_owned(),
         })
@@ -54,20 +55,20 @@ impl KnownNode {
             network: genesis.chain,
             genesis: genesis.hash(),
             is_running: true,
-            is_gateway: false,
+            added_as: None,
             api: testnet.api.clone(),
             dir: testnet.dir.clone(),
         })
     }
 
     /// Like [`Self::of_joined`], for an added network. A command that uses it reports any damage.
-    fn of_added(name: ChainId) -> Option<Self> {
+    pub(crate) fn of_added(name: ChainId) -> Option<Self> {
         let network = AddedNetwork::load(name).ok()?;
         Some(Self {
-            network: name,
+            network: network.file.genesis().chain,
             genesis: network.file.genesis().hash(),
             is_running: true,
-            is_gateway: true,
+            added_as: Some(name),
             api: network.gateways.urls().into_iter().next()?,
             dir: network.dir,
         })
@@ -82,15 +83,17 @@ impl KnownNode {
         testnet.into_iter().chain(joined).chain(added).collect()
     }
 
-    pub(crate) fn has_name(&self, name: &str) -> bool {
-        is_named(self.network, name)
+    /// Returns the name to show.
+    pub(crate) fn name(&self) -> &str {
+        self.added_as.as_ref().unwrap_or(&self.network).as_str()
     }
-}
 
-/// Returns whether `name` is the network's name, or the one given to `network launch`.
-pub(crate) fn is_named(network: ChainId, name: &str) -> bool {
-    let own = network.as_str();
-    own == name || own.strip_suffix("-testnet") == Some(name)
+    /// Returns whether `name` is the network's name, or the one given to `network launch` or
+    /// `network add`.
+    pub(crate) fn has_name(&self, name: &str) -> bool {
+        let own = self.network.as_str();
+        own == name || own.strip_suffix("-testnet") == Some(name) || self.name() == name
+    }
 }
 
 /// Fails unless one of `nodes` belongs to the network `name`.
@@ -120,7 +123,7 @@ pub(crate) fn check_is_unambiguous(nodes: &[KnownNode], name: Option<&str>) -> R
     }
 
     let choice = match name {
-        Some(_) if candidates.iter().any(|node| node.is_gateway) => {
+        Some(_) if candidates.iter().any(|node| node.added_as.is_some()) => {
             "add the network again under another name; see `mesh30k network list`"
         }
         Some(_) => "select a node with --api; `mesh30k network list` shows their addresses",
@@ -134,7 +137,7 @@ pub(crate) fn check_is_unambiguous(nodes: &[KnownNode], name: Option<&str>) -> R
 }
 
 fn names<'a>(nodes: impl Iterator<Item = &'a KnownNode>) -> String {
-    let names: BTreeSet<&str> = nodes.map(|node| node.network.as_str()).collect();
+    let names: BTreeSet<&str> = nodes.map(|node| node.name()).collect();
     Vec::from_iter(names).join(", ")
 }
 
@@ -169,7 +172,7 @@ mod tests {
             network: ChainId::new(name).unwrap(),
             genesis: Hash::of(&[genesis]),
             is_running,
-            is_gateway: false,
+            added_as: None,
             api: String::new(),
             dir: PathBuf::new(),
         }

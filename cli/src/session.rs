@@ -418,7 +418,8 @@ impl Session {
         }
 
         let advice = "there is no default key, because no node has run on this machine; name a key \
-            or an account (see --help), or start a node with `mesh30k init` or `mesh30k join`";
+            or an account (see --help), start a node with `mesh30k init` or `mesh30k join`, or use a \
+            public network without one: `mesh30k network add NAME URL`";
         Ok(Some(
             self.local_node()
                 .ok_or_else(|| UsageError(advice.into()))?

@@ -216,6 +216,14 @@ fn only_url(arguments: &[PathBuf]) -> Result<Option<&str>> {
 }
 
 fn add_founders(file: &Path, introductions: &[PathBuf]) -> Result<Output> {
+    ensure!(
+        file.exists(),
+        UsageError(format!(
+            "there is no file {}; to add a network, give a name and then its URL, which starts \
+             with http:// or https://",
+            file.display()
+        ))
+    );
     edit(file, |network, _| {
         for path in introductions {
             let added = founding::add(network, &Introduction::read(path)?);

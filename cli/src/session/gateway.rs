@@ -17,7 +17,7 @@ use super::{NODE_KEY, SavedToken, Session};
 use crate::added_network::AddedNetwork;
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
-use crate::networks::{KnownNode, is_named};
+use crate::networks::KnownNode;
 use crate::output::note;
 use crate::render::Output;
 
@@ -61,7 +61,10 @@ impl Session {
         }
         let mut names = AddedNetwork::names()?;
         if let Some(wanted) = &self.args.network {
-            names.retain(|name| is_named(*name, wanted));
+            names.retain(|name| {
+                name.as_str() == wanted
+                    || KnownNode::of_added(*name).is_some_and(|known| known.has_name(wanted))
+            });
         }
         if names.is_empty() {
             return Ok(None);
@@ -123,8 +126,8 @@ impl Session {
                 "you have no key yet; create one with `mesh30k wallet key add me`".to_owned()
             )),
             _ => bail!(UsageError(format!(
-                "you have several keys ({}) and no node of {}, so there is no default; name one, \
-                 for example with --key",
+                "you have several keys ({}) and no node of {}, so there is no default; name one \
+                 as the account to show, or with --key to sign",
                 names.join(", "),
                 network.name
             ))),
@@ -148,6 +151,13 @@ impl Session {
         mirrors::is_mirrored(&file).then(|| visible(page).to_string())
     }
 
+    /// Adds what the answers so far rest on to the JSON of a result, if they came from gateways.
+    pub(super) fn add_verification(&self, out: &mut Output) {
+        if let Some(assurance) = self.client.get().and_then(ApiClient::assurance) {
+            out.add_json_field("verification", &assurance);
+        }
+    }
+
     /// Adds to a command's result what it rests on, if it came from gateways.
     pub(crate) fn with_assurance(&self, result: Result<Output>) -> Result<Output> {
         let Some(Some(chosen)) = self.gateway.get() else {
@@ -165,7 +175,7 @@ impl Session {
             return result;
         };
         if !notes.is_empty() {
-            out.add_json_field("verification", &assurance);
+            self.add_verification(&mut out);
         }
         for text in notes {
             out.note(text);

@@ -26,7 +26,7 @@ impl Session {
         // A damaged network is not listed, but the user must still be able to select it.
         if AddedNetwork::names()?
             .iter()
-            .any(|added| networks::is_named(*added, name))
+            .any(|added| added.as_str() == name)
         {
             return Ok(());
         }

@@ -121,7 +121,8 @@ pub(super) fn default_client() -> Result<ApiClient> {
     }
     let advice = format!(
         "no node is running for this user; start one with `mesh30k init`, `mesh30k join` or \
-         `mesh30k testnet up`, or pass --api; {HOW_TO_GET_ACCESS}"
+         `mesh30k testnet up`, use a public network with `mesh30k network add`, or pass \
+         --api; {HOW_TO_GET_ACCESS}"
     );
     Err(NoNodeError(advice).into())
 }

@@ -83,7 +83,9 @@ impl Session {
             WriteMode::DryRun => {
                 let (file, row) = self.simulate(key, &op)?;
                 self.warn_of_superseded(file.transaction().account)?;
-                emit(dry_run_report(&file, &row))?;
+                let mut out = dry_run_report(&file, &row);
+                self.add_verification(&mut out);
+                emit(out)?;
             }
             WriteMode::Offline { path, options } => {
                 emit(self.write_file(key, op, path, *options)?)?

@@ -70,8 +70,8 @@ pub fn failure(error: &ureq::Error, proxy: Option<&str>) -> String {
             format!("is larger than the limit of {limit} bytes; check the URL")
         }
         _ if is_tls => format!(
-            "cannot be reached over TLS ({error}); sign in if you are behind a captive portal, and \
-             check your clock"
+            "cannot be reached over TLS ({error}); check that the URL should start with https, sign \
+             in if you are behind a captive portal, and check your clock"
         ),
         (_, Some(variable)) => {
             format!("can't be reached through the proxy ({error}); correct or unset {variable}")

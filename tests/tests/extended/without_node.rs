@@ -8,13 +8,14 @@ use mesh30k_api::freezes::FreezeOrderRow;
 use mesh30k_api::routes;
 use mesh30k_client::wallet::FINAL_TIMEOUT;
 use mesh30k_home::config::NetworkFile;
+use mesh30k_ledger::features::governance::ProposalKind;
 use mesh30k_ledger::keys::SecretKey;
-use mesh30k_ledger::operation::{Freeze, Operation, Transfer};
+use mesh30k_ledger::operation::{Freeze, Operation, Propose, Transfer};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AccountId, Scope, Uftns};
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
-use mesh30k_tests::proxy::Proxy;
+use mesh30k_tests::proxy::{Cost, Proxy};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -88,7 +89,15 @@ fn user_receives_pays_proposes_and_votes() {
         .unwrap()
         .parse()
         .unwrap();
-    user.says("wallet balance", 4, "does not exist at block");
+    user.says("--network quay wallet balance", 2, "your networks: harbour");
+    let chain = mesh.layout().genesis.chain;
+    user.says(
+        &format!("--network {chain} wallet balance"),
+        4,
+        "does not exist at block",
+    );
+    user.says("wallet faucet", 4, "only the account of a node");
+    user.says("network add quay 127.0.0.1:7480", 2, "starts with http://");
 
     let gift = Operation::Transfer(Transfer {
         to: account,
@@ -98,6 +107,7 @@ fn user_receives_pays_proposes_and_votes() {
     mesh.wallet("alice", 1)
         .execute(gift, FINAL_TIMEOUT)
         .unwrap();
+    assert!(user.json("wallet send 1 node:1 --dry-run")["verification"]["height"].is_u64());
     user.says("wallet send 501 node:1", 4, "nothing was sent");
     let paid = user.json("--network harbour wallet send 1.5 node:1 --memo lunch");
     user.says(
@@ -258,4 +268,56 @@ fn two_operators_freeze_and_thaw_and_sign_no_order_of_a_gateway() {
         7,
         "(again): 1 more must sign",
     );
+}
+
+mod timing {
+    use std::time::Instant;
+
+    use super::*;
+
+    /// Returns the median time of five runs, and the cost of the last.
+    #[expect(clippy::disallowed_methods, reason = "this test measures time")]
+    fn measure(user: &User, command: &str) -> (Duration, Cost) {
+        let mut cost = Cost::default();
+        let mut times = [(); 5].map(|()| {
+            user.gateway.take_cost();
+            let began = Instant::now();
+            user.shell.run_ok(command);
+            cost = user.gateway.take_cost();
+            began.elapsed()
+        });
+        times.sort();
+        eprintln!("{command}: {:.2?}, {cost:?}", times[2]);
+        (times[2], cost)
+    }
+
+    #[test]
+    #[ignore = "measures commands through a gateway: make soak"]
+    fn commands_take_few_round_trips() {
+        let mesh = TestMesh::start_with_gateways(3, 3, 3, |layout| {
+            let parameters = &mut layout.genesis.parameters;
+            parameters.set(Parameter::VotingMs, 3_600_000);
+            layout.write().unwrap();
+        });
+        let user = User::of(&mesh, 1);
+        let key = mesh.node(1).data_dir.join("keys/account.key");
+        let key = key.display();
+
+        let (time, cost) = measure(&user, &format!("wallet balance {key}"));
+        assert!(time <= 3 * ROUND_TRIP && cost.bytes <= 100_000);
+        measure(
+            &user,
+            &format!("wallet send 0.01 {} --key {key}", mesh.account("bob")),
+        );
+
+        let alice = mesh.wallet("alice", 1);
+        for count in [2, 18] {
+            for _ in 0..count {
+                let proposal = Operation::Propose(Propose::new("Fridays", ProposalKind::Text));
+                alice.execute(proposal, FINAL_TIMEOUT).unwrap();
+            }
+            measure(&user, "gov list");
+        }
+        measure(&user, &format!("gov vote 1 yes --key {key}"));
+    }
 }

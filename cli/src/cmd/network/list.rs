@@ -15,7 +15,7 @@ pub(super) fn list(session: &Session) -> Output {
     }
 
     let rows = nodes.iter().map(|node| {
-        let state = if node.is_gateway {
+        let state = if node.added_as.is_some() {
             "none (gateway)"
         } else if node.is_running {
             "running"
@@ -23,7 +23,7 @@ pub(super) fn list(session: &Session) -> Output {
             "stopped"
         };
         vec![
-            node.network.to_string(),
+            node.name().to_owned(),
             state.to_owned(),
             node.api.clone(),
             node.dir.display().to_string(),

@@ -1,10 +1,15 @@
 //! `mesh30k wallet faucet`: claims the daily payment from the treasury.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
+use mesh30k_api::routes;
+use mesh30k_api::stakes::Owner;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::operation::{ClaimFaucet, Operation};
+use mesh30k_ledger::types::AccountId;
 use mesh30k_terminal::or_dash;
 
+use crate::exit::RefusedError;
 use crate::output::note;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
@@ -26,6 +31,11 @@ impl Faucet {
                  price.",
             );
         }
+        if let Ok(client) = session.client()
+            && client.is_gateway()
+        {
+            check_has_node(&client, session.sender(&self.key)?.0)?;
+        }
         let Some(row) = session.submit(&self.key, Operation::ClaimFaucet(ClaimFaucet {}))? else {
             return Ok(Output::empty());
         };
@@ -38,4 +48,20 @@ impl Faucet {
         ));
         Ok(out)
     }
+}
+
+/// The ledger's own advice to an account without funds is this command.
+fn check_has_node(client: &ApiClient, account: AccountId) -> Result<()> {
+    let node = match client.call(routes::STAKE.at(&Owner::Account(account))) {
+        Err(ClientError::Refused(_)) => None,
+        answer => answer?.stake.node,
+    };
+    ensure!(
+        node.is_some(),
+        RefusedError(format!(
+            "the faucet pays only the account of a node; run one with `mesh30k join URL`, or ask \
+             someone to send FTNS to {account}"
+        ))
+    );
+    Ok(())
 }

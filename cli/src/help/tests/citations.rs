@@ -42,7 +42,7 @@ const FOREIGN_OPTIONS: &str = "--batch-jobs --cap-add --cores --cpu-shares --del
     --merge --mesh --media-path --new-session --now --path --rpc --scenario --skip \
     --slot-save-path --strategy --target --unit --user-unit --epochs --lora --reranking --threads \
     --dashboard-address --master-addr --memory-limit --nnodes --no-dashboard --node-rank \
-    --no-same-owner --nthreads --sdm --script --system-site-packages";
+    --no-same-owner --nthreads --git --sdm --script --system-site-packages";
 
 /// Returns the parser, with the global options copied to every command.
 fn built_parser() -> Command {
@@ -194,9 +194,11 @@ fn cited_commands<'a>(root: &Command, path: &str, text: &'a str) -> Vec<Vec<&'a 
             .is_some_and(|it| it.ends_with(char::is_alphabetic));
         let is_code = before.ends_with(['`', '(']) || before.matches("```").count() % 2 == 1;
         // Hashes and file formats have tags that start with the project's name.
-        let is_derived = before
-            .strip_suffix('"')
-            .is_some_and(|call| call.trim_end().ends_with("derive("));
+        let is_derived = before.strip_suffix('"').is_some_and(|call| {
+            ["derive(", "keyed("]
+                .iter()
+                .any(|it| call.trim_end().ends_with(it))
+        });
         let is_tag =
             before.ends_with("b\"") || is_derived || matches!(words[..], [.., "v1" | "v2" | "v3"]);
         let has_option = words.iter().any(|word| word.starts_with("--"));

@@ -123,9 +123,12 @@ impl LightClient {
             return Err(GatewayError::NeedsNode.into());
         }
 
-        self.mark_unproved(&subject_of(route));
         let LongPoll { wait_ms } = call.query()?;
-        self.claim(request, Wait { wait_ms }.duration())
+        let claimed = self.claim(request, Wait { wait_ms }.duration());
+        if !matches!(claimed, Err(ClientError::Gateway(_))) {
+            self.mark_unproved(&subject_of(route));
+        }
+        claimed
     }
 
     /// Like [`Self::prove`], for a caller that reads the answer.
@@ -143,6 +146,8 @@ fn subject_of(route: Route) -> String {
         "the verdict on health".to_owned()
     } else if route == routes::NODES.route() || route == routes::NODE.route() {
         "the names and records of nodes".to_owned()
+    } else if route == routes::EVENT_LOG.route() || route == routes::EVENT_LOG_NEXT.route() {
+        "the feed of changes".to_owned()
     } else {
         format!("the answer to {route}")
     }

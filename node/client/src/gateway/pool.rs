@@ -30,7 +30,7 @@ pub(super) struct Reply {
 pub(super) struct Pool {
     /// The one that gave the last valid answer comes first.
     gateways: Mutex<Vec<ApiClient>>,
-    /// The gateways for which [`Self::ask_all`] has waited in vain.
+    /// The gateways for which a [`Broadcast`] has waited in vain.
     slow: Mutex<BTreeSet<String>>,
 }
 
@@ -42,6 +42,15 @@ pub(super) struct Race {
     running: usize,
     sender: SyncSender<Reply>,
     replies: Receiver<Reply>,
+}
+
+/// Yields the replies of all gateways as they arrive. After the first response, it waits for the
+/// others for at most [`HEDGE`], and for a slow one only once.
+pub(super) struct Broadcast<'a> {
+    pool: &'a Pool,
+    race: Race,
+    awaited: BTreeSet<String>,
+    deadline_ms: Option<u64>,
 }
 
 impl Pool {
@@ -79,49 +88,27 @@ impl Pool {
         }
     }
 
-    /// Sends a request to all gateways at once. After the first success, it waits for the others
-    /// for at most [`HEDGE`], and for a slow one only once.
-    pub(super) fn ask_all(&self, request: &Request) -> Vec<Reply> {
+    /// Sends a request to all gateways at once.
+    pub(super) fn ask_all(&self, request: &Request) -> Broadcast<'_> {
         let mut race = self.race(request, Duration::ZERO);
         let all: BTreeSet<String> = race.unasked.iter().map(|it| it.base.clone()).collect();
-        let mut awaited = &all - &self.slow.lock();
-        let mut replies = race.until_first_success();
-        for reply in &replies {
-            awaited.remove(reply.gateway.base());
+        while !race.unasked.is_empty() {
+            race.ask_next();
         }
-
-        let began_ms = wall_ms();
-        while !awaited.is_empty() {
-            let waited = Duration::from_millis(wall_ms().saturating_sub(began_ms));
-            let Some(reply) = race.receive(HEDGE.saturating_sub(waited)) else {
-                break;
-            };
-            awaited.remove(reply.gateway.base());
-            replies.push(reply);
+        Broadcast {
+            awaited: &all - &self.slow.lock(),
+            pool: self,
+            race,
+            deadline_ms: None,
         }
-        self.slow.lock().extend(awaited);
-        replies
     }
 }
 
 impl Race {
-    /// Asks all gateways at once, and returns the replies up to the first success.
-    pub(super) fn until_first_success(&mut self) -> Vec<Reply> {
-        while !self.unasked.is_empty() {
-            self.ask_next();
-        }
-
-        let mut replies = Vec::new();
-        for reply in self {
-            let is_success = reply.body.is_ok();
-            replies.push(reply);
-            if is_success {
-                break;
-            }
-        }
-        replies
-    }
-
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a lost thread counts as a timeout"
+    )]
     fn ask_next(&mut self) {
         let Some(gateway) = self.unasked.pop_front() else {
             return;
@@ -148,13 +135,42 @@ impl Iterator for Race {
     type Item = Reply;
 
     fn next(&mut self) -> Option<Reply> {
-        while self.running > 0 || !self.unasked.is_empty() {
+        while !self.unasked.is_empty() {
             self.ask_next();
             if let Some(reply) = self.receive(self.wait + HEDGE) {
                 return Some(reply);
             }
         }
-        None
+        if self.running == 0 {
+            return None;
+        }
+        self.receive(self.wait + TIMEOUT + HEDGE)
+    }
+}
+
+impl Iterator for Broadcast<'_> {
+    type Item = Reply;
+
+    fn next(&mut self) -> Option<Reply> {
+        let reply = match self.deadline_ms {
+            None => self.race.next(),
+            Some(_) if self.awaited.is_empty() => self.race.receive(Duration::ZERO),
+            Some(end_ms) => self
+                .race
+                .receive(Duration::from_millis(end_ms.saturating_sub(wall_ms()))),
+        };
+        let Some(reply) = reply else {
+            self.pool.slow.lock().append(&mut self.awaited);
+            return None;
+        };
+
+        self.awaited.remove(reply.gateway.base());
+        if !matches!(reply.body, Err(ClientError::Unreachable { .. })) {
+            let hedge_ms = u64::try_from(HEDGE.as_millis()).unwrap_or(u64::MAX);
+            self.deadline_ms
+                .get_or_insert_with(|| wall_ms().saturating_add(hedge_ms));
+        }
+        Some(reply)
     }
 }
 

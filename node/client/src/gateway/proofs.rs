@@ -186,16 +186,25 @@ impl LightClient {
     /// Returns the receipt of a final transaction, from any gateway that has one.
     pub(super) fn receipt(&self, id: TxId) -> Result<Receipt, ClientError> {
         let request = routes::RECEIPT.at(&id).into_request()?;
-        self.ask(&request, Duration::ZERO, |gateway, mut receipt: Receipt| {
-            if receipt.id() != id {
-                return Err(Fault::invalid("the receipt is for another transaction"));
-            }
-            receipt
-                .verify_inclusion(&self.anchor.context)
-                .map_err(Fault::invalid)?;
-            self.check_finality(gateway, &mut receipt.finality, Age::Any)?;
-            Ok(receipt)
+        self.ask(&request, Duration::ZERO, |gateway, receipt| {
+            self.check_receipt(gateway, id, receipt)
         })
+    }
+
+    pub(super) fn check_receipt(
+        &self,
+        gateway: &ApiClient,
+        id: TxId,
+        mut receipt: Receipt,
+    ) -> Result<Receipt, Fault> {
+        if receipt.id() != id {
+            return Err(Fault::invalid("the receipt is for another transaction"));
+        }
+        receipt
+            .verify_inclusion(&self.anchor.context)
+            .map_err(Fault::invalid)?;
+        self.check_finality(gateway, &mut receipt.finality, Age::Any)?;
+        Ok(receipt)
     }
 
     /// Returns the proof that a block is final.

@@ -1,12 +1,12 @@
 //! Sends transactions through gateways, and takes only a receipt as the sign of finality.
 
 use std::thread;
-use std::time::Duration;
 
 use mesh30k_api::routes::{self, Request};
 use mesh30k_api::transactions::TransactionRow;
 use mesh30k_api::wait::Wait;
 use mesh30k_ledger::finality::Header;
+use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::types::TxId;
 
 use super::{ATTEMPTS, Fault, GatewayError, LightClient, RETRY_PAUSE, StateAge, decode, no_answer};
@@ -33,11 +33,7 @@ impl LightClient {
         let mut attempts = 1;
         loop {
             let mut faults = Vec::new();
-            for reply in self
-                .pool
-                .race(request, Duration::ZERO)
-                .until_first_success()
-            {
+            for reply in self.pool.ask_all(request) {
                 match decode::<TransactionRow>(reply.body) {
                     Ok(_) => return Ok(TransactionRow::pending(id, "accepted")),
                     Err(fault) => faults.push((reply.gateway.base().to_owned(), fault)),
@@ -73,17 +69,13 @@ impl LightClient {
 
         loop {
             let claimed: TransactionRow = self.ask(&request, poll.duration(), |_, row| Ok(row))?;
-            match self.receipt(id) {
-                Ok(receipt) if has_used_nonce(&receipt.outcome) => {
-                    let Header { height, time, .. } = receipt.finality.header;
-                    if *self.sent.lock() == Some(id) {
-                        let age_ms = wall_ms().saturating_sub(time.0);
-                        self.assurance.lock().state = Some(StateAge { height, age_ms });
-                    }
-                    return Ok(TransactionRow::of_outcome(id, height, &receipt.outcome));
+            if let Some(receipt) = self.find_receipt(id, &claimed)? {
+                let Header { height, time, .. } = receipt.finality.header;
+                if *self.sent.lock() == Some(id) {
+                    let age_ms = wall_ms().saturating_sub(time.0);
+                    self.assurance.lock().state = Some(StateAge { height, age_ms });
                 }
-                Ok(_) | Err(ClientError::Gateway(GatewayError::NoAnswer { .. })) => {}
-                Err(error) => return Err(error),
+                return Ok(TransactionRow::of_outcome(id, height, &receipt.outcome));
             }
 
             if wall_ms().saturating_sub(began_ms) >= wait.wait_ms {
@@ -95,5 +87,36 @@ impl LightClient {
             }
             thread::sleep(RETRY_PAUSE);
         }
+    }
+
+    /// Returns the receipt that settles a transaction, if a gateway has one.
+    fn find_receipt(
+        &self,
+        id: TxId,
+        claimed: &TransactionRow,
+    ) -> Result<Option<Receipt>, ClientError> {
+        if claimed.status == "final" {
+            return match self.receipt(id) {
+                Ok(receipt) => Ok(has_used_nonce(&receipt.outcome).then_some(receipt)),
+                Err(ClientError::Gateway(GatewayError::NoAnswer { .. })) => Ok(None),
+                Err(error) => Err(error),
+            };
+        }
+
+        // The claim is probably true, so a gateway that is down must not delay it for long.
+        for reply in self.pool.ask_all(&routes::RECEIPT.at(&id).into_request()?) {
+            let gateway = reply.gateway.base().to_owned();
+            match self.examine(reply, |gateway, receipt| {
+                self.check_receipt(gateway, id, receipt)
+            }) {
+                Ok(receipt) if has_used_nonce(&receipt.outcome) => {
+                    self.pool.prefer(&gateway);
+                    return Ok(Some(receipt));
+                }
+                Err(Fault::Stop(error)) => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(None)
     }
 }

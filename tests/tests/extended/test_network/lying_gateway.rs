@@ -342,4 +342,18 @@ fn false_refusal_never_pays_twice_and_a_second_gateway_helps() {
         );
     }
     assert_eq!(next_nonce(), 3);
+
+    // The first gateway takes the payment, and then says for ever that it is waiting.
+    honest.be_honest();
+    scene.liar.answer_with(|call| {
+        Some(match call.target.as_str() {
+            path if path.starts_with("/v1/transactions") => {
+                Answer::ok(json!({"id": UNKNOWN_ID, "status": "accepted"}))
+            }
+            path if path.starts_with("/v1/receipts/") => Answer::refusal(404, "no such receipt"),
+            _ => call.forward(),
+        })
+    });
+    scene.user.run_ok("wallet send 0.2 node:1");
+    assert_eq!(next_nonce(), 4);
 }

@@ -220,7 +220,8 @@ fn former_operators_can_neither_restart_the_chain_nor_stop_the_client() {
 
 #[test]
 fn every_kind_of_fork_stops_the_client_for_good() {
-    let forks: [fn(&mut Client) -> Result<(), Distrust>; 4] = [
+    type Step = fn(&mut Client) -> Result<(), Distrust>;
+    let forks: [Step; 4] = [
         |client| client.see(0, 20, 1),
         // Its parent is not block 20.
         |client| client.see(0, 21, 0),
