@@ -41,7 +41,7 @@ pub(crate) enum Show {
     /// Show an account's balance, as `wallet balance` does.
     #[command(after_help = "Example: mesh30k show account node:4")]
     Account {
-        /// An address (ftns1...), node:N, a key name or a member name.
+        /// An address, node:N, a key name or a member name.
         account: String,
     },
     /// Show a transaction, as `wallet show` does.

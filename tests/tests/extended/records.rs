@@ -33,15 +33,18 @@ fn signing(mesh: &TestMesh, asked: u32, validator: u64) -> SigningRecord {
 }
 
 fn node_publishes_a_profile(mesh: &TestMesh, shell: &Shell) {
-    shell.run_ok("node profile --name Draft --dry-run");
-    assert_shows(shell, "node profile", &["name - contact -"]);
+    let key = mesh.node(1).account_key_file();
+    let key = key.to_str().unwrap();
+    let command = format!("node profile --key {key}");
+    shell.run_ok(&format!("{command} --name Draft --dry-run"));
+    assert_shows(shell, &command, &["name - contact -"]);
     for name in ["n".repeat(33), "a\u{202e}b".to_owned()] {
-        let refused = shell.run(&["node", "profile", "--name", &name]);
+        let refused = shell.run(&["node", "profile", "--key", key, "--name", &name]);
         assert_eq!(refused.code, Some(2), "{}", refused.stderr);
     }
 
-    shell.run_ok("node profile --name <b>Harbour --contact old@example.org");
-    shell.run_ok("node profile --contact ops@example.org");
+    shell.run_ok(&format!("{command} --name <b>Harbour --contact old"));
+    shell.run_ok(&format!("{command} --contact ops@example.org"));
     let profile = "name <b>Harbour contact ops@example.org";
     assert_shows(shell, "show node 1", &["node 1 validator, online", profile]);
     assert_shows(shell, "show validator 1", &[profile, "0 missed", "bonded"]);
@@ -114,6 +117,7 @@ fn pages_list_everything_once(api: &ApiClient) {
         };
         let page = api.call(routes::NODES.query(&query)).unwrap();
         assert!(page.nodes.iter().all(|entry| entry.joined_at.is_some()));
+        assert!(page.nodes.iter().all(|entry| entry.days_of_service <= 1));
         let ids: Vec<u64> = page.nodes.iter().map(|entry| entry.node.0).collect();
         (ids, page.next)
     };

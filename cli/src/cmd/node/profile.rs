@@ -29,11 +29,14 @@ pub(crate) struct Profile {
     /// How to reach you, at most 128 bytes; an empty text removes it [default: unchanged]
     #[arg(long, value_name = "TEXT")]
     contact: Option<String>,
+    /// Key of the node's account.
+    #[arg(long, default_value = NODE_KEY)]
+    key: String,
 }
 
 impl Profile {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let account = session.account(NODE_KEY)?;
+        let account = session.sender(&self.key)?.0;
         let own = NodesQuery {
             account: Some(account),
             ..NodesQuery::default()
@@ -55,7 +58,7 @@ impl Profile {
             .map_err(|rejection| UsageError(rejection.to_string()))?;
 
         let operation = Operation::SetProfile(SetProfile { profile });
-        let Some(row) = session.submit(NODE_KEY, operation)? else {
+        let Some(row) = session.submit(&self.key, operation)? else {
             return Ok(Output::empty());
         };
         let mut out = Output::new(&row);

@@ -8,7 +8,7 @@ use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_ledger::types::{NodeId, TimeMs, period_of};
 use mesh30k_runtime::roster::peer_of;
 
 use super::page_size;
@@ -96,6 +96,11 @@ fn entry(
     let peer = peer_of(&record.transport_key);
     let validators = ledger.reader().shared_roster().validators();
 
+    // Genesis nodes start with days of service that they have not served.
+    let joined_at = joined_at(view, ledger.reader().genesis(), record)?;
+    let today = period_of(ledger.reader().tip().time);
+    let days_max = joined_at.map_or(u64::MAX, |time| today.saturating_sub(period_of(time)));
+
     Ok(NodeEntry {
         node,
         account: record.account,
@@ -103,8 +108,8 @@ fn entry(
         name: name_of(view, node)?,
         contact: contact.filter(|contact| !contact.is_empty()),
         region: record.region,
-        joined_at: joined_at(view, ledger.reader().genesis(), record)?,
-        days_of_service: record.service.days.into(),
+        joined_at,
+        days_of_service: days_max.min(record.service.days.into()),
         is_online: !record.service.is_away() && !offline.contains(&node),
         is_validator: validators.contains(&node),
         signing: ledger.health().signing_counts(node).map(signing_record),

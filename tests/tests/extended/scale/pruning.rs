@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use mesh30k_api::routes;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::types::{Height, TxId, Uftns};
 use mesh30k_tests::cli::Shell;
@@ -72,6 +73,14 @@ fn node_prunes_old_blocks_but_keeps_own_receipts() {
     mesh.api(VALIDATOR).receipt(&id).unwrap();
     let no_receipt = mesh.api(PRUNING).receipt(&id).unwrap_err().to_string();
     assert!(says_pruned(&no_receipt, pruned), "{no_receipt}");
+
+    let api = mesh.api(PRUNING);
+    api.call(routes::TRANSACTION_CONTENT.at(&own.id)).unwrap();
+    let no_content = api.call(routes::TRANSACTION_CONTENT.at(&id)).unwrap_err();
+    assert!(says_pruned(&no_content.to_string(), pruned), "{no_content}");
+    let blocks = api.call(routes::BLOCKS).unwrap();
+    assert!(blocks.complete_from > pruned, "{blocks:?}");
+
     let home = tempfile::tempdir().unwrap();
     for number in [PRUNING, VALIDATOR] {
         let api = mesh.node(number).api_url();
