@@ -8,16 +8,16 @@ import {
 } from './widgets.js';
 
 /** Says what happened, and links the transaction. @param {Api['HistoryRow']} row @returns {Child[]} */
-function movement({ reason, transaction }) {
-  const what = capital(reason?.replaceAll('-', ' ') ?? 'no payment');
-  if (!transaction) return [line(what), reason === 'missing-blocks' && note('the sum of the movements in blocks that this node lacks')];
+function movement({ reason: kind, transaction }) {
+  const what = capital(kind?.replaceAll('-', ' ') ?? 'no payment');
+  if (!transaction) return [line(what), kind === 'missing-blocks' && note('the sum of the movements in blocks that this node lacks')];
 
   const { id, operation, account, to, memo, succeeded } = transaction;
   const href = `#transaction/${id}`;
-  if (!succeeded) return [link(href, capital(operation)), note(reason ? 'rejected; only the fee was paid' : 'rejected')];
-  if (!reason || reason === 'fee') return [link(href, capital(operation)), reason && note('fee')];
+  if (!succeeded) return [link(href, capital(operation)), note(kind ? 'rejected; only the fee was paid' : 'rejected')];
+  if (!kind || kind === 'fee') return [link(href, capital(operation)), kind && note('fee')];
 
-  const party = reason === 'received' ? ['from ', accountLink(account)] : reason === 'sent' && to ? ['to ', accountLink(to)] : [operation];
+  const party = kind === 'received' ? ['from ', accountLink(account)] : kind === 'sent' && to ? ['to ', accountLink(to)] : [operation];
   return [link(href, what), note(...party, memo && ': ', memo && quoted(memo))];
 }
 
