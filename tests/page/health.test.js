@@ -91,7 +91,7 @@ test('public network with three validators', async (context) => {
   const well = [...everywhere('ok'), ...publicPage(/The chain is running/)];
   await settles(well);
 
-  const missed = [founder, volunteer].map((node) => async () => assert.match(await node.run('gov', 'info', 'validators'), /^ *3 +[1-9].*validator 3 is offline/ms));
+  const missed = [founder, volunteer].map((node) => async () => assert.match(await node.run('gov', 'info', 'validators'), /^ *3 +- +\d+ +\d+ +[1-9].*validator 3 is offline/ms));
   await within(third.kill, [...everywhere('warn'), ...publicPage(/Degraded/), says(explorer, 'tbody tr:nth-child(3)', /offline/), ...missed]);
   await within(second.kill, [...everywhere('fail'), ...publicPage(/sees no new blocks/)]);
   await within(() => [second, third].forEach((node) => node.restart()), well);
