@@ -20,10 +20,23 @@ pub struct BlockRow {
     pub term: u64,
     /// Validator that proposed the block.
     pub proposer: NodeId,
-    /// Ids of the block's transactions, in order.
+    /// Ids of the block's transactions, in order: all of them, unless the query selects a page.
     pub transactions: Vec<Hash>,
+    /// Number of all its transactions. A node of release 0.1 does not send it.
+    #[serde(default)]
+    pub transaction_count: u32,
     /// Validators whose signatures certify the block.
     pub certified_by: Vec<NodeId>,
+}
+
+/// Query of `GET /v1/blocks/{height}`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BlockQuery {
+    /// Index of the first transaction to list, by default 0.
+    pub from: Option<usize>,
+    /// Maximum number of transactions to list, by default all.
+    pub limit: Option<usize>,
 }
 
 /// A block's height, or `latest`.

@@ -19,7 +19,7 @@ use axum::{Extension, Json};
 use mesh30k_api::accounts::{
     AccountFunds, AccountRow, HISTORY_LIMIT_MAX, HistoryPage, HistoryQuery, KeysAnswer, OpenTabs,
 };
-use mesh30k_api::blocks::{BlockName, BlockRow};
+use mesh30k_api::blocks::{BlockName, BlockQuery, BlockRow};
 use mesh30k_api::transactions::{BatchAnswer, BatchBody, HexBody, RefusedRow, TransactionRow};
 use mesh30k_api::views::{ViewError, accounts};
 use mesh30k_api::wait::Wait;
@@ -34,7 +34,8 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::state::StateRead;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, Hash, Height, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, Height, TxId, Uftns};
+use mesh30k_ledger::validator_set_change::signers;
 use mesh30k_membership::mesh::FreezeError;
 use mesh30k_tasks::gate;
 
@@ -62,6 +63,7 @@ pub(super) async fn genesis(State(state): State<ApiState>) -> Json<Genesis> {
 /// Freezes and thaws take effect immediately and are gossiped before the ledger records them.
 pub(super) async fn submit(
     State(state): State<ApiState>,
+    gateway: Option<Extension<ViaGateway>>,
     Params(wait): Params<Wait>,
     Body(body): Body<HexBody>,
 ) -> Result<Submitted<TransactionRow>, ApiError> {
@@ -74,6 +76,8 @@ pub(super) async fn submit(
             .freezes()
             .submit(signed)
             .map_err(|error| freeze_problem(&error))?
+    } else if gateway.is_some() {
+        admit_from_stranger(&state, signed).await?
     } else {
         admit(&state, vec![signed])
             .await?
@@ -184,6 +188,20 @@ async fn admit(
         .admit(batch)
         .await
         .map_err(|error| submit_problem(&error))
+}
+
+/// Unlike [`admit`], this does not exempt the sender's history from pruning. Otherwise strangers
+/// could fill the disk.
+async fn admit_from_stranger(
+    state: &ApiState,
+    signed: SignedTransaction,
+) -> Result<TxId, ApiError> {
+    let ledger = state.ledger().clone();
+    let submitted = match ledger.disk().refusal() {
+        Some(reason) => Err(SubmitError::ReadOnly(reason)),
+        None => blocking(move || ledger.transactions().submit(signed)).await?,
+    };
+    submitted.map_err(|error| submit_problem(&error))
 }
 
 fn submit_problem(error: &SubmitError) -> ApiError {
@@ -380,22 +398,19 @@ pub(super) async fn evidence(
 pub(super) async fn block(
     State(state): State<ApiState>,
     Segment(name): Segment<BlockName>,
+    Params(query): Params<BlockQuery>,
 ) -> Result<Json<BlockRow>, ApiError> {
     let ledger = state.ledger().clone();
     let height = height_of(&ledger, name);
 
-    let stored = blocking(move || ledger.reader().store().block(height))
+    let from = query.from.unwrap_or(0);
+    let limit = query.limit.unwrap_or(MAX_TRANSACTIONS);
+    let excerpt = blocking(move || ledger.reader().store().block_excerpt(height, from, limit))
         .await?
         .map_err(|error| ApiError::internal(&error))?;
-    let stored = stored.ok_or_else(|| no_block(state.ledger(), height))?;
+    let excerpt = excerpt.ok_or_else(|| no_block(state.ledger(), height))?;
 
-    let header = stored.block.header;
-    let transactions: Vec<Hash> = stored
-        .block
-        .transactions
-        .iter()
-        .map(SignedTransaction::id)
-        .collect();
+    let header = excerpt.head.header;
     Ok(Json(BlockRow {
         height: header.height,
         id: header.id(),
@@ -403,13 +418,9 @@ pub(super) async fn block(
         time: header.time,
         term: header.term,
         proposer: header.proposer,
-        transactions,
-        certified_by: stored
-            .certificate
-            .signatures
-            .iter()
-            .map(|signature| signature.node)
-            .collect(),
+        transactions: excerpt.ids,
+        transaction_count: excerpt.head.transactions,
+        certified_by: signers(&excerpt.certificate),
     }))
 }
 

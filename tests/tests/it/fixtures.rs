@@ -36,6 +36,7 @@ fn chain(blocks: &[&[u8]]) -> Chain {
             term: 1,
             proposer: NodeId(1),
             transactions: seeds.iter().map(|seed| Hash([*seed; 32])).collect(),
+            transaction_count: seeds.len() as u32,
             certified_by: Vec::new(),
         };
         (Height(height), block)

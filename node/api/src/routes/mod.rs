@@ -54,8 +54,8 @@ pub use self::lookup::{is_carried_via, via_target};
 use crate::wait::Wait;
 use crate::{
     accounts, agents, ask, blobs, blocks, calls, carbon, conflicts, conversations, data_sets,
-    delegations, diagnosis, earnings, environments, escrows, event_log, events, explorer, feeds, freezes,
-    harness, heal, health, jobs, live, market, members, mesh, model_list, models, nodes,
+    delegations, diagnosis, earnings, environments, escrows, event_log, events, explorer, feeds,
+    freezes, harness, heal, health, jobs, live, market, members, mesh, model_list, models, nodes,
     parameters, pool, proposals, report, reserve, resources, reviews, rewards, roles, runs, scores,
     search, stakes, start_barrier, status, subscribers, tasks, tokens, transactions, trends,
     tuning, validators, views, work,
@@ -554,7 +554,8 @@ routes! {
     /// List final blocks, newest first
     BLOCKS: GET "/v1/blocks", ReadLedger, query explorer::BlocksQuery => explorer::BlockPage;
     /// Get a final block
-    BLOCK: GET "/v1/blocks/{height}", ReadLedger, at blocks::BlockName => blocks::BlockRow;
+    BLOCK: GET "/v1/blocks/{height}", ReadLedger,
+        at blocks::BlockName, query blocks::BlockQuery => blocks::BlockRow;
     /// List registered nodes with their names and records
     NODES: GET "/v1/nodes", ReadLedger, query explorer::NodesQuery => explorer::NodePage;
     /// Get a registered node with its name and record

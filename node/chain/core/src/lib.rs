@@ -84,7 +84,7 @@ pub use store::account_history::{AccountHistory, AccountHistoryRow, HistoryCurso
 pub use store::archive::{ArchivedAmount, ArchivedStep};
 pub use store::carbon::CarbonRange;
 pub use store::export::{ExportError, MAX_EXPORT_LINE_BYTES};
-pub use store::outline::BlockHead;
+pub use store::outline::{BlockExcerpt, BlockHead};
 pub use store::summary::{OutcomeSummary, TransactionSummary, WorkSummary};
 pub use store::{FinalBlock, LedgerStore, StoredBlock};
 pub use sync::chunk_plan::{

@@ -210,7 +210,9 @@ fn block(light: &LightClient, call: &Call<'_>) -> Answer {
     let header = proof.header;
 
     light.mark_unproved("the list of the block's transactions");
-    let request = routes::BLOCK.at(&BlockName::At(header.height));
+    let request = routes::BLOCK
+        .at(&BlockName::At(header.height))
+        .query(&call.query()?);
     let claimed: BlockRow = light.claim(&request.into_request()?, Duration::ZERO)?;
     json(BlockRow {
         height: header.height,
@@ -220,6 +222,7 @@ fn block(light: &LightClient, call: &Call<'_>) -> Answer {
         term: header.term,
         proposer: header.proposer,
         transactions: claimed.transactions,
+        transaction_count: claimed.transaction_count,
         certified_by: signers(&proof.certificate),
     })
 }

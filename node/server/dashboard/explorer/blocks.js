@@ -46,18 +46,18 @@ async function missingBlock(height, error) {
 
 /** @param {Visit} visit @returns {Promise<View>} */
 export async function blockPage(visit) {
+  const from = Math.max(0, Math.trunc(Number(visit.query.get('from'))) || 0);
   let block;
   try {
-    block = await get('/v1/blocks/{height}', { id: visit.id });
+    block = await get('/v1/blocks/{height}', { id: visit.id, query: { from, limit: PAGE_ROWS } });
   } catch (error) {
     if (!isNotFound(error)) throw error;
     return missingBlock(Number(visit.id), /** @type {Error} */ (error));
   }
 
   const validators = await getValidators(SLOW_MS);
-  const { height, transactions } = block;
-  const from = Math.max(0, Math.trunc(Number(visit.query.get('from'))) || 0);
-  const rows = transactions.slice(from, from + PAGE_ROWS).map((id, place) => [count(from + place + 1), element('a', { class: 'id', href: `#transaction/${id}` }, id)]);
+  const { height, transactions, transaction_count: total = 0 } = block;
+  const rows = transactions.map((id, place) => [count(from + place + 1), element('a', { class: 'id', href: `#transaction/${id}` }, id)]);
   const step = (/** @type {number} */ to, /** @type {string} */ text) => element('a', { class: 'button', href: `#block/${to}` }, text);
   return {
     title: `Block ${count(height)}`,
@@ -66,16 +66,16 @@ export async function blockPage(visit) {
     body: [
       element('div', { class: 'panel' }, fields([
         ['Time', moment(block.time)],
-        ['Transactions', transactions.length ? count(transactions.length) : 'none'],
+        ['Transactions', total ? count(total) : 'none'],
         ['Proposer', validatorLink(block.proposer, validators)],
         ['Certified by', block.certified_by.length > 0 && stacked(block.certified_by.map((node) => validatorLink(node, validators)))],
         ['Id', wholeId(block.id)],
         ['Parent', wholeId(block.parent)],
         ['Raft term', count(block.term)],
       ])),
-      transactions.length > 0 && panel(plural(transactions.length, 'transaction'), [
+      total > 0 && panel(plural(total, 'transaction'), [
         grid('Transactions', [['No.', 'tight'], ['Id']], rows),
-        pager(visit, 'from', from + PAGE_ROWS < transactions.length ? from + PAGE_ROWS : null),
+        pager(visit, 'from', from + PAGE_ROWS < total ? from + PAGE_ROWS : null),
       ]),
     ],
   };

@@ -48,6 +48,9 @@ const TICK: Duration = Duration::from_secs(1);
 const SEAT_POLL: Duration = Duration::from_secs(5);
 /// Interval between updates of the page. Each update asks all nodes for their state.
 const REFRESH_MS: u64 = 60_000;
+/// Interval at which the node adds new blocks to its carbon totals. Otherwise the next visitor of the
+/// explorer would wait for all blocks since the last one.
+const CARBON_MS: u64 = 5_000;
 /// Maximum number of proposals to read in one tick. After a start, this many of the newest are read
 /// again.
 const PROPOSALS_PER_TICK: u64 = 100;
@@ -216,6 +219,7 @@ impl Publisher {
     fn run(mut self) {
         let began = monotonic();
         let mut refresh_at = began;
+        let mut carbon_at = began;
 
         loop {
             thread::sleep(TICK);
@@ -235,6 +239,11 @@ impl Publisher {
             );
 
             let now = monotonic();
+            if now >= carbon_at {
+                carbon_at = now.plus_ms(CARBON_MS);
+                let summed = self.client.call(routes::CARBON_SUMMARY);
+                outcomes.push(summed.map(drop).context("cannot update the carbon totals"));
+            }
             if now < refresh_at {
                 continue;
             }

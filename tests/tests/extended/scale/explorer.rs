@@ -15,7 +15,7 @@ mod timing {
         BatchTransfer, Operation, Propose, Transfer, TransferItem, Vote,
     };
     use mesh30k_ledger::parameters::Parameter;
-    use mesh30k_ledger::types::{AccountId, Hash, Height, ProposalId, TxId, Uftns};
+    use mesh30k_ledger::types::{AccountId, Hash, ProposalId, TxId, Uftns};
     use mesh30k_tests::mesh::TestMesh;
     use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch};
 
@@ -34,14 +34,12 @@ mod timing {
         api: ApiClient,
         alice: Wallet,
         bob: AccountId,
-        /// The block with the vote. It has one transaction on both networks.
-        vote_block: Height,
         last_payment: TxId,
     }
 
     impl Network {
         fn start() -> Self {
-            let mesh = TestMesh::start_with(1, 1, 4, |layout| {
+            let mesh = TestMesh::start_with_gateways(1, 1, 4, |layout| {
                 // Full blocks would raise the fee above the wallet's limit.
                 layout.genesis.parameters.extend([
                     (Parameter::BaseFeeMax, 1),
@@ -62,7 +60,6 @@ mod timing {
             let mut network = Self {
                 api: ApiClient::new(&mesh.node(1).api_url()),
                 bob: mesh.account("bob"),
-                vote_block: voted.height.unwrap(),
                 last_payment: voted.id,
                 alice,
                 mesh,
@@ -130,7 +127,9 @@ mod timing {
             let payment = self.last_payment;
             let transaction = format!("transactions/{payment}");
             let content = format!("{transaction}/content");
-            let block = format!("blocks/{}", self.vote_block);
+            // On the large ledger, this block is full.
+            let height = self.api.transaction(&payment).unwrap().height.unwrap();
+            let block = format!("blocks/{height}?limit=25");
             let by_address = format!("search?text={}", self.bob);
             let by_id = format!("search?text={payment}");
             let validators = "nodes?validators=true";
@@ -207,16 +206,12 @@ mod timing {
                 "{page:<14} new {on_new:>8.2?}  large {on_large:>8.2?}  {ratio:.2} times  \
                  (first load {first:.2?})"
             );
-            if ratio > SLOWDOWN_MAX {
+            // The first load of this page sums the blocks that the node has not summed by itself.
+            let is_first_slow = *page == "carbon" && first > on_new.mul_f64(SLOWDOWN_MAX);
+            if ratio > SLOWDOWN_MAX || is_first_slow {
                 too_slow.push(*page);
             }
         }
-
-        // This page lists the block's transactions, so it grows with the block and has no bound.
-        let payment = large.api.transaction(&large.last_payment).unwrap();
-        let full_block = [format!("/v1/blocks/{}", payment.height.unwrap())];
-        let times = (0..SAMPLES).map(|_| large.load(&full_block));
-        println!("a full block takes {:.2?}", median(times.collect()));
 
         assert!(too_slow.is_empty(), "{too_slow:?}");
     }

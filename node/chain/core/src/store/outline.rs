@@ -7,11 +7,12 @@
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::storage::{StoreError, Table, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::finality::Header;
+use mesh30k_ledger::finality::{Certificate, Header};
+use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::movement::{Movement, Step};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::Height;
+use mesh30k_ledger::types::{Height, TxId};
 
 use super::{LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, prefixed};
 
@@ -78,6 +79,13 @@ impl Outline {
     }
 }
 
+/// A final block with the ids of some of its transactions.
+pub struct BlockExcerpt {
+    pub head: BlockHead,
+    pub certificate: Certificate,
+    pub ids: Vec<TxId>,
+}
+
 /// A final block from which single steps are read.
 pub(super) enum BlockReader {
     Decoded(Box<StoredBlock>),
@@ -114,6 +122,34 @@ impl BlockReader {
         }
     }
 
+    fn excerpt(&self, from: usize, limit: usize) -> Result<BlockExcerpt, StoreError> {
+        let (head, certificate) = match self {
+            Self::Decoded(stored) => {
+                let head = BlockHead {
+                    header: stored.block.header,
+                    transactions: stored.block.transactions.len() as u32,
+                };
+                (head, stored.certificate.clone())
+            }
+            Self::Outlined(outline, bytes) => {
+                let end = outline.transactions.last().copied().unwrap_or_default();
+                let mut rest = bytes.get(end as usize..).unwrap_or_default();
+                let (_proposer, certificate): (Signature, Certificate) = take(&mut rest)?;
+                (outline.head, certificate)
+            }
+        };
+
+        let mut ids = Vec::new();
+        for index in (from..head.transactions as usize).take(limit) {
+            ids.extend(self.executed(index)?.map(|(signed, _)| signed.id()));
+        }
+        Ok(BlockExcerpt {
+            head,
+            certificate,
+            ids,
+        })
+    }
+
     pub(super) fn movements(&self, step: Step) -> Result<Vec<Movement>, StoreError> {
         let (outline, bytes) = match self {
             Self::Decoded(stored) => return Ok(stored.movements_at(step).to_vec()),
@@ -139,6 +175,18 @@ impl LedgerStore {
             }
         }
         Ok(None)
+    }
+
+    /// Returns a final block with the ids of up to `limit` transactions from index `from`, if it is
+    /// stored.
+    pub fn block_excerpt(
+        &self,
+        height: Height,
+        from: usize,
+        limit: usize,
+    ) -> Result<Option<BlockExcerpt>, StoreError> {
+        let reader = self.block_reader(height)?;
+        reader.map(|it| it.excerpt(from, limit)).transpose()
     }
 
     pub(super) fn block_reader(&self, height: Height) -> Result<Option<BlockReader>, StoreError> {

@@ -197,6 +197,11 @@ fn steps_of_a_large_block_are_read_without_the_rest() {
 
     let head = store.block_head(Height(1)).unwrap().unwrap();
     assert_eq!((head.header, head.transactions), (stored.block.header, 200));
+    let last_page = store.block_excerpt(Height(1), 190, 25).unwrap().unwrap();
+    let ids = stored.block.transactions[190..].iter().map(|it| it.id());
+    assert_eq!(last_page.ids, Vec::from_iter(ids));
+    assert_eq!(last_page.certificate, stored.certificate);
+
     let executed = stored.block.transactions.into_iter().zip(stored.outcomes);
     for (index, expected) in executed.map(Some).chain([None]).enumerate() {
         assert_eq!(store.executed(Height(1), index).unwrap(), expected);
