@@ -18,12 +18,13 @@ use mesh30k_api::accounts::{AccountFunds, AccountRow};
 use mesh30k_api::explorer::Page;
 use mesh30k_api::routes;
 use mesh30k_api::transactions::TransactionRow;
+use mesh30k_client::ClientError;
 use mesh30k_client::transaction_file::describe;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::state_fee::ACCOUNT_BYTES;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, Height, TxId, Uftns};
 use mesh30k_terminal::or_dash;
 use serde::Serialize;
 
@@ -188,7 +189,13 @@ struct Balance<'a> {
 fn balance(session: &Session, account: &str) -> Result<Output> {
     let account = session.account(account)?;
     let client = session.client()?;
-    let row = client.account(&account)?;
+    let row = match client.account(&account) {
+        // A newcomer without a node has no faucet to be sent to. The absence is proved.
+        Err(ClientError::Refused(problem)) if problem.status == 404 && client.is_gateway() => {
+            unused_account(account, client.head()?.height)
+        }
+        row => row?,
+    };
     // Finding the locked funds takes a search, which no gateway can prove.
     let funds = match client.is_gateway() {
         true => None,
@@ -249,6 +256,18 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
     }
     session.link(&mut out, Page::Account(account));
     Ok(out)
+}
+
+const fn unused_account(account: AccountId, height: Height) -> AccountRow {
+    AccountRow {
+        account,
+        balance_uftns: Uftns::ZERO,
+        grant_uftns: Uftns::ZERO,
+        staked_uftns: Uftns::ZERO,
+        next_nonce: 0,
+        pending_nonce: 0,
+        height,
+    }
 }
 
 fn send(session: &Session, key: &str, transfer: Transfer) -> Result<Output> {

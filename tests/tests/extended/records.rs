@@ -89,6 +89,15 @@ fn payment_and_proposal_are_found(mesh: &TestMesh, shell: &Shell) {
         Page::Node(NodeId(1)),
     ];
     assert_eq!(found("1"), first);
+    for (text, page) in ["block 1", "Proposal 1", "validator 1", "node:1"]
+        .iter()
+        .zip(first)
+    {
+        assert_eq!(found(text), [page]);
+    }
+    for digits in [8, 9] {
+        assert_eq!(found(&id.to_string()[..digits]), [Page::Transaction(id)]);
+    }
     for nothing in ["", "0", "999999", "nobody", &Hash::ZERO.to_string()] {
         assert_eq!(found(nothing), [], "{nothing}");
     }

@@ -93,8 +93,8 @@ fn user_receives_pays_proposes_and_votes() {
     let chain = mesh.layout().genesis.chain;
     user.says(
         &format!("--network {chain} wallet balance"),
-        4,
-        "does not exist at block",
+        0,
+        " 0.000000 FTNS",
     );
     user.says("wallet faucet", 4, "only the account of a node");
     user.says("network add quay 127.0.0.1:7480", 2, "starts with http://");

@@ -37,7 +37,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::smt::is_page;
 use mesh30k_ledger::state::{ChangeSet, Entry, Overlay, StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{Height, TxId};
+use mesh30k_ledger::types::{Hash, Height, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
@@ -492,6 +492,20 @@ impl LedgerStore {
         decode(&bytes, STORED_BLOCK_BYTES_MAX)
             .map(Some)
             .map_err(|error| corrupt("a block", &error))
+    }
+
+    /// Returns up to `limit` ids of final transactions that begin with these bytes.
+    pub fn transactions_starting(
+        &self,
+        start: &[u8],
+        limit: usize,
+    ) -> Result<Vec<TxId>, StoreError> {
+        let prefix = prefixed(TRANSACTION_PREFIX, start);
+        let found =
+            self.kv
+                .scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(limit))?;
+        let ids = found.iter().filter_map(|(key, _)| key.last_chunk());
+        Ok(ids.map(|id| Hash(*id)).collect())
     }
 
     /// Returns the block height and the index within the block of a final transaction.

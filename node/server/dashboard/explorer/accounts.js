@@ -44,7 +44,7 @@ export async function accountPage(visit) {
   /** @type {[string, Child, Child][]} */
   const funds = [['Balance', money(account.balance_uftns), `at block ${count(account.height)}`]];
   if (account.staked_uftns) funds.push(['Staked', money(account.staked_uftns), 'including stake that is unbonding']);
-  if (account.grant_uftns) funds.push(['Grant', money(account.grant_uftns), 'pays only fees']);
+  if (account.grant_uftns) funds.push(['Grant', money(account.grant_uftns), 'can pay nothing but fees']);
   const name = knownNames.account(id);
   return {
     title: name ? `Account of ${name}` : 'Account',

@@ -74,7 +74,7 @@ export async function searchPage({ query }) {
     body: [
       panel('Nothing found', [
         text && element('p', { class: 'next' }, 'Nothing on the ledger matches ', quoted(text.slice(0, SEARCH_BYTES_MAX)), '.'),
-        hint('Search for a whole address, transaction id or peer id, for a node’s name, or for the number of a block, proposal or node.'),
+        hint('Check for typing errors. Search for a whole address or peer id, for the start of a transaction id or of a node’s name, or for the number of a block, proposal or node.'),
         hint('A new node or transaction appears as soon as its block is final. This page keeps looking.'),
       ]),
       /^[0-9a-f]{64}$/i.test(text) && prunedNotice(chain.complete_from, 'It cannot find the transactions in them.'),

@@ -63,7 +63,7 @@ function profile(entry, now) {
   const { name, contact, joined_at: joined } = entry;
   return panel('Profile', [
     fields([
-      ['Name', name ? quoted(name) : note('none published')],
+      ['Name', name ? quoted(name) : note('none; its owner can publish one with mesh30k node profile')],
       ['Contact', contact && quoted(contact)],
       ['Region', country(entry.region)],
       ['Joined', joined ? moment(joined, now) : null],

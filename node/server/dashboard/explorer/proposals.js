@@ -1,7 +1,7 @@
 // Proposals: the card in a list, the list, and the page with the chart and the votes.
 
 import { badge, empty } from '../table.js';
-import { block, count, date, element, percent, plural, sentence, shape, span } from '../text.js';
+import { block, commandLine, count, date, element, percent, plural, sentence, shape, span } from '../text.js';
 import { get } from './api.js';
 import { PAGE_ROWS, accountLink, fields, grid, halves, hint, line, link, moment, money, note, pager, panel, quoted } from './widgets.js';
 
@@ -100,7 +100,7 @@ function voteChart(row) {
     bonuses,
     element('p', { class: 'turnout-head' }, element('b', {}, `Turnout ${share(cast, total)}`), cast >= BigInt(quorum) ? badge('meets the quorum', 'none') : badge('below the quorum', 'warn')),
     turnoutBar(row),
-    hint(`The mark is the quorum: ${share(quorum, total)} of all voting power, or `, power(row, quorum), '.'),
+    hint('The mark is the quorum: ', power(row, quorum), `, or about ${share(quorum, total)} of all voting power.`),
     !row.is_tally_complete && hint('The node has not counted every vote, so these figures are lower bounds.'),
   ];
 }
@@ -114,7 +114,7 @@ function rules(detail, now) {
     ['Topic', detail.topic],
     ['Opened', moment(detail.opened_at)],
     ['Deadline', line(moment(detail.voting_ends, detail.status === 'Active' ? now : undefined), detail.is_extended && ', extended after a late swing')],
-    [detail.status === 'Active' ? 'Earliest execution' : 'Execution', executes ? moment(executes) : null],
+    [detail.status === 'Active' ? 'Execution, if voting runs to its deadline' : 'Execution', executes ? moment(executes) : null],
     ['Deposit', detail.deposit_uftns > 0 && money(detail.deposit_uftns)],
     ['Conflicts with', conflicts.length > 0 && line(...conflicts.flatMap((other) => [', ', link(`#proposal/${other}`, `proposal ${other}`)]).slice(1))],
   ]);
@@ -143,11 +143,13 @@ export async function proposalPage(visit) {
     element('h2', { class: 'proposal-title' }, element('bdi', {}, detail.title)),
     detail.description && block(detail.description),
     detail.changes.length > 0 && element('ul', { class: 'changes', 'aria-label': 'What it changes' }, ...detail.changes.map((change) => element('li', {}, change))),
-    rules(detail, now));
+    rules(detail, now),
+    isOpen && hint('To vote, run this with yes, no or abstain:'),
+    isOpen && commandLine(`mesh30k gov vote ${detail.proposal} yes`));
   const findings = detail.findings.flatMap(({ reviewer, assessment, text: finding }) => [
     element('p', {}, badge(assessment, ASSESSMENTS[assessment]), ' Finding of reviewer ', accountLink(reviewer)), finding && block(finding)]);
   const votes = [
-    ballots.length ? ballotTable(detail, ballots.slice(0, PAGE_ROWS)) : empty(isOpen ? 'No votes yet. To vote:' : 'No votes.', isOpen ? `mesh30k gov vote ${id} CHOICE` : ''),
+    ballots.length ? ballotTable(detail, ballots.slice(0, PAGE_ROWS)) : empty(isOpen ? 'No votes yet.' : 'No votes.'),
     pager(visit, 'after', ballots.length > PAGE_ROWS ? ballots[PAGE_ROWS - 1].account : null),
   ];
   return {

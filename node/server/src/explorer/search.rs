@@ -14,6 +14,9 @@ use crate::http::problem::ApiError;
 use crate::ledger::blocking;
 use crate::state::ApiState;
 
+/// The length to which pages and commands abbreviate an id.
+const SHORT_ID_BYTES: usize = 4;
+
 pub(super) async fn search(
     State(state): State<ApiState>,
     Params(SearchQuery { text }): Params<SearchQuery>,
@@ -34,12 +37,10 @@ fn find(ledger: &LedgerHandle, text: &str) -> Result<Vec<SearchHit>, ApiError> {
         return Ok(Vec::new());
     }
 
-    let mut hits = Vec::new();
-    if let Ok(id) = text.parse::<TxId>()
-        && is_known(ledger, &id)?
-    {
-        hits.push(untitled(Page::Transaction(id)));
-    }
+    let transactions = find_transactions(ledger, text)?.into_iter();
+    let mut hits: Vec<SearchHit> = transactions
+        .map(|id| untitled(Page::Transaction(id)))
+        .collect();
 
     let roster = ledger.reader().roster();
     let by_peer = text.parse().ok().and_then(|peer| roster.node_of(&peer));
@@ -47,7 +48,38 @@ fn find(ledger: &LedgerHandle, text: &str) -> Result<Vec<SearchHit>, ApiError> {
         .reader()
         .read(|view| find_in_state(view, text, by_peer));
     hits.extend(in_state.map_err(|error| ApiError::internal(&error))?);
+
+    // Pages and commands write `node 2` or `node:2`.
+    if let Some((kind, number)) = text.split_once([' ', ':'])
+        && let Ok(number) = number.trim().parse::<u64>()
+    {
+        let wanted = format!("{}/{number}", kind.to_ascii_lowercase());
+        let numbered = find(ledger, &number.to_string())?.into_iter();
+        hits.extend(numbered.filter(|hit| hit.page.to_string() == wanted));
+    }
     Ok(hits)
+}
+
+/// Returns the transaction with this id, or the final ones whose id begins with the text.
+fn find_transactions(ledger: &LedgerHandle, text: &str) -> Result<Vec<TxId>, ApiError> {
+    if let Ok(id) = text.parse::<TxId>() {
+        return Ok(Vec::from_iter(is_known(ledger, &id)?.then_some(id)));
+    }
+
+    let whole_bytes = text.get(..text.len() / 2 * 2).unwrap_or_default();
+    let Some(start) = hex::decode(whole_bytes)
+        .ok()
+        .filter(|it| it.len() >= SHORT_ID_BYTES)
+    else {
+        return Ok(Vec::new());
+    };
+    let ids = ledger
+        .reader()
+        .store()
+        .transactions_starting(&start, PAGE_DEFAULT);
+    let mut ids = ids.map_err(|error| ApiError::internal(&error))?;
+    ids.retain(|id| id.to_string().starts_with(&text.to_ascii_lowercase()));
+    Ok(ids)
 }
 
 fn is_known(ledger: &LedgerHandle, id: &TxId) -> Result<bool, ApiError> {

@@ -59,7 +59,7 @@ impl Welcome<'_> {
 
         let body = html!(
             r#"<p><a href="{0}">Open the explorer</a> for blocks, proposals, validators and nodes, or find your own node, payment or vote.</p>
-<form id="search" action="{0}" role="search" autocomplete="off"><input name="text" type="search" maxlength="128" required spellcheck="false" autocapitalize="none" aria-label="Search the ledger" placeholder="Account, transaction, number or node name"><button>Search</button></form>"#,
+<form id="search" action="{0}" role="search" autocomplete="off"><input name="text" type="search" maxlength="128" required spellcheck="false" autocapitalize="none" aria-label="Search the ledger" placeholder="Address, id, number or name"><button>Search</button></form>"#,
             explorer
         );
         panel("Look inside", &body)
