@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::features::faucet;
 use crate::features::governance::{Constitution, ElectedRole};
 use crate::features::topology::NodeRegistration;
+use crate::features::upgrades::NEWEST_VERSION;
 use crate::finality::{Validator, ValidatorSet};
 use crate::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools, GenesisRole};
 use crate::key_policy::KeyPolicy;
@@ -170,6 +171,7 @@ pub(super) fn genesis() -> Genesis {
     };
 
     let parameters = [
+        (Parameter::ProtocolVersion, NEWEST_VERSION),
         (Parameter::VotingMs, 3 * DAY_MS),
         (Parameter::TimelockMs, 2 * DAY_MS),
         (Parameter::QuorumPpm, 334_000),
