@@ -158,7 +158,7 @@ test('an amount beyond 2^53 is exact', async (context) => {
 test('pages say that their blocks were pruned', async (context) => {
   const { tab } = await openWith(context, '#block/2', async (window) => {
     await rewrite(window, /\/v1\//, (text) => text.replace(/"complete_from":\s*\d+/, '"complete_from":3'));
-    await window.route(/\/v1\/blocks\/2$/, (route) => route.fulfill({ status: 404, json: { detail: 'no such block' } }));
+    await window.route(/\/v1\/blocks\/2\?/, (route) => route.fulfill({ status: 404, json: { detail: 'no such block' } }));
   });
   for (const [hash, words] of [['block/2', 'An archive node'], ['blocks', 'The list ends'], [`account/${stranger.account}`, 'Older rows'], [`transaction/${'0'.repeat(64)}`, 'It cannot show']]) {
     await tab.goto(`${url}explorer#${hash}`);
