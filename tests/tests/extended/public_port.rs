@@ -24,16 +24,13 @@ mod timing {
     const SLOWDOWN_MAX: f64 = 1.2;
     const FLOOD_MAX: Duration = Duration::from_secs(60);
 
-    /// Most of these reads are refused.
+    /// From one prefix, most reads are refused. From ten, the gateway works on them.
     #[test]
     #[ignore = "has a bound on speed: make soak"]
     fn ten_times_the_read_limit_hardly_delays_payments() {
         let mesh = TestMesh::start_with_gateways(4, 4, 20, |_| {});
-        let ratio = slowdown(&mesh, 1);
-
-        // Without link delay, a payment is all CPU time, and shares two cores with every answer.
-        slowdown(&mesh, READERS);
-        assert!(ratio <= SLOWDOWN_MAX, "{ratio:.2}");
+        let ratios = [1, READERS].map(|prefixes| slowdown(&mesh, prefixes));
+        assert!(ratios.iter().all(|it| *it <= SLOWDOWN_MAX), "{ratios:.2?}");
     }
 
     /// These reads are within all limits, so the gateway answers them.
