@@ -11,13 +11,18 @@ export const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 export const tool = createRequire(`${process.env.XDG_CACHE_HOME ?? `${homedir()}/.cache`}/mesh30k/browser/`);
 const WAIT_MS = 45000;
 
-export function launch() {
+export async function launch() {
   const places = ['chromium', 'chromium-browser', 'google-chrome'].flatMap((name) => process.env.PATH.split(':').map((dir) => `${dir}/${name}`));
   // mesh.test stands for a reverse proxy's public name.
   const args = ['--disable-gpu', '--disable-quic', '--no-proxy-server', '--host-resolver-rules=MAP mesh.test 127.0.0.1'];
   // A page from disk has no IP address, so Chromium would treat it as public and block its requests to mesh.test.
   if (process.env.PAGE_FROM_DISK) args.push('--disable-features=BlockInsecurePrivateNetworkRequests,LocalNetworkAccessChecks');
-  return tool('playwright-core').chromium.launch({ executablePath: places.find(existsSync), args });
+  const browser = await tool('playwright-core').chromium.launch({ executablePath: places.find(existsSync), args });
+  // Playwright says only "Page crashed". The status and the signal tell a bug in Chromium from a kill or a lack of memory.
+  const tools = await browser.newBrowserCDPSession();
+  tools.on('Target.targetCrashed', ({ status, errorCode }) => console.error(`a page's process ended: ${status}, code ${errorCode}`));
+  await tools.send('Target.setDiscoverTargets', { discover: true });
+  return browser;
 }
 
 /** Opens an isolated browser context that records its pages' requests and errors. With `isGateway`, `/` is a front page. */

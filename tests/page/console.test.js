@@ -194,6 +194,9 @@ test('a new tab shares the login, and "Log out" ends it in all tabs', async () =
   const [first] = direct.context.pages();
   const second = await direct.open(`${ana.api}/#/tasks`);
   await shows(second, '#task-list', /shout/);
+  const loads = [];
+  direct.context.on('request', (request) => request.isNavigationRequest() && loads.push(request.url()));
   await click(second, 'Log out');
   for (const tab of [first, second]) await tab.locator('body[data-locked] #login').waitFor();
+  assert.equal(loads.length, 2, 'each tab reloads once');
 });

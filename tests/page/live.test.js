@@ -251,7 +251,7 @@ test('dashboard tracks a node crash, restart and shutdown', async () => {
   const node = net.start('node', 'run', '--config', net.nodes[0].config, '--set', 'log.level=error');
   for (const tab of [own, page]) await shows(tab, 'body:not([data-stale]) #node-tiles', /Paid work1 task/);
   await visit('Events');
-  await shows(page, '#event-body', /forgets its reports when it restarts/);
+  await shows(page, '#event-body', /agents acted within 10 ms of T/);
   node.kill('SIGTERM');
   await eventually(() => assert.equal(node.exitCode, 0));
   await shows(page, '#health', /No response/);

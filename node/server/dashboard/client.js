@@ -50,6 +50,18 @@ async function endLogin() {
   session.hasToken = false;
   sessionStorage.removeItem(KEY);
   await post('/v1/logout', {}).catch(() => null);
+  discardPage();
+}
+
+let isDiscarded = false;
+
+/**
+ * Reloads the page, which removes everything that the token has loaded, from the DOM and from memory. A logout also makes the
+ * server refuse the open requests, and a second reload would abort the first.
+ */
+function discardPage() {
+  if (isDiscarded) return;
+  isDiscarded = true;
   location.reload();
 }
 
@@ -68,9 +80,8 @@ export class Refusal extends Error {
 function onRefused(isStream) {
   if (isStream ? session.isLocked : session.isRefused) return;
   if (token && !session.isRefused) {
-    // Only a reload removes everything that the token has loaded, from the DOM and from memory.
     sessionStorage.setItem(REFUSED_KEY, token);
-    location.reload();
+    discardPage();
   }
   Object.assign(session, { isRefused: true, isLocked: session.isLocked || isStream }).onChange();
 }
