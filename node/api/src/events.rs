@@ -168,6 +168,17 @@ pub struct EventReport {
     pub state: String,
     /// The target time T, in microseconds of mesh time.
     pub at_us: i64,
+    /// The time from dispatch until T, in microseconds.
+    #[serde(default)]
+    pub lead_us: i64,
+    /// The time from an action's dispatch until this node knew that 95 % of the selected agents were
+    /// ready, in microseconds. Null while fewer are known to be ready.
+    #[serde(default)]
+    pub ready_after_us: Option<u64>,
+    /// The time from an action's dispatch until this node knew that 95 % of the selected agents had
+    /// started, in microseconds. It includes the lead time. Null while fewer are known to have started.
+    #[serde(default)]
+    pub acted_after_us: Option<u64>,
     /// True if the event was sent immediately instead of being synchronised. T is then the send
     /// time, and `errors` shows how long the agents took.
     #[serde(default)]

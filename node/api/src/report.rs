@@ -2,12 +2,12 @@
 
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, SectorId, SpanMs, TimeMs};
-use mesh30k_membership_core::sli::{Counts, Granularity, Sli, Target};
+use mesh30k_membership_core::sli::{Counts, Granularity, SCHEDULED_ABOVE_US, Sli, Target};
 use mesh30k_membership_core::work::WorkCounts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::events::ReleaseErrorRow;
+use crate::events::{EventReport, ReleaseErrorRow};
 
 /// Response of `GET /v1/report`: SLIs aggregated from the coordinators' counters.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -18,6 +18,49 @@ pub struct SliReport {
     pub periods: Vec<SliPeriod>,
     /// The most recent action, regardless of which node started it.
     pub last_event: Option<LastEventRow>,
+    /// How long this node's own actions took. Null if it has started none in the reported time, or
+    /// if the report is for one sector.
+    #[serde(default)]
+    pub own_actions: Option<ActionTimes>,
+}
+
+/// The 95th percentiles of `ready_after_us` and `acted_after_us` over a node's event reports.
+/// Cancelled actions, and those scheduled over 5 s ahead, are excluded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ActionTimes {
+    /// Number of actions.
+    pub actions: u64,
+    /// Null if over 5 % of the actions never had 95 % of their agents ready.
+    pub ready_after_p95_us: Option<u64>,
+    /// Null if over 5 % of the actions never had 95 % of their agents start.
+    pub acted_after_p95_us: Option<u64>,
+}
+
+impl ActionTimes {
+    /// Summarises the actions whose T is `since_us` or later. Returns `None` if there is none.
+    pub fn of(reports: &[EventReport], since_us: i64) -> Option<Self> {
+        let counted = reports.iter().filter(|report| {
+            report.is_ended_action()
+                && report.at_us >= since_us
+                && report.lead_us <= SCHEDULED_ABOVE_US
+        });
+        let (ready_us, acted_us): (Vec<_>, Vec<_>) = counted
+            .map(|report| (report.ready_after_us, report.acted_after_us))
+            .unzip();
+
+        (!ready_us.is_empty()).then(|| Self {
+            actions: ready_us.len() as u64,
+            ready_after_p95_us: p95(ready_us),
+            acted_after_p95_us: p95(acted_us),
+        })
+    }
+}
+
+/// Returns the 95th percentile by nearest rank. `None` counts as an infinite time.
+fn p95(mut times_us: Vec<Option<u64>>) -> Option<u64> {
+    times_us.sort_unstable_by_key(|time_us| time_us.unwrap_or(u64::MAX));
+    let rank = (times_us.len() * 95).div_ceil(100);
+    *times_us.get(rank.checked_sub(1)?)?
 }
 
 /// The SLIs of a set of sectors.
@@ -243,6 +286,24 @@ mod tests {
     use mesh30k_membership_core::sli::Share;
 
     use super::*;
+
+    #[test]
+    fn action_that_never_reached_a_milestone_is_the_slowest() {
+        let times = |reached: u64, missed: usize| {
+            let times_us = (1..=reached).map(Some);
+            p95(std::iter::repeat_n(None, missed).chain(times_us).collect())
+        };
+        assert_eq!(
+            [
+                times(1, 0),
+                times(20, 0),
+                times(19, 1),
+                times(18, 2),
+                times(0, 0)
+            ],
+            [Some(1), Some(19), Some(19), None, None]
+        );
+    }
 
     #[test]
     fn partial_share_is_shown_as_neither_zero_nor_complete() {

@@ -284,8 +284,10 @@ impl Coordinator {
                     message,
                 } => send_to_lead(context, now, cluster, message),
                 ParentAction::ToChild { .. } => context.shared.count("no_child"),
-                // Only the orchestrator checks a minimum and contacts hosts.
-                ParentAction::BelowMinimum { .. } | ParentAction::ToHost { .. } => {}
+                // Only the orchestrator checks a minimum, contacts hosts and has milestones.
+                ParentAction::BelowMinimum { .. }
+                | ParentAction::ToHost { .. }
+                | ParentAction::Reached { .. } => {}
                 ParentAction::ToParent(UpMessage::LeadTimes(report)) => {
                     self.publish_lead_times(context, sector, &report)
                 }

@@ -20,7 +20,8 @@
 //!
 //! [`start`] spawns the thread from [`ArrivalParts`] and returns an [`ArrivalHandle`]. [`serve`]
 //! feeds it network frames, and [`follow_rules`] feeds it the ledger's rules. [`MeshView`],
-//! [`Link`] and [`Programs`] are its interfaces to the rest of the node.
+//! [`Link`] and [`Programs`] are its interfaces to the rest of the node. [`save_reports`] keeps the
+//! reports across a restart.
 //!
 //! # Design
 //!
@@ -77,7 +78,7 @@ pub use orchestrator::Admission;
 pub use participation::ParticipationRecord;
 pub use programs::{DeliveredNotice, Programs, StagedContext, SubscriberError};
 pub use refusal::EventError;
-pub use report::is_emulated;
+pub use report::{SavedReports, is_emulated, save_reports};
 pub use topology::Selection;
 pub use view::{ArrivalClock, KeySource, Link, MeshView, Now, P2pLink, Rules, RulesSource};
 pub use warm_up::WarmUp;

@@ -9,7 +9,6 @@
 //! 4. `on_up` passes their summaries to the [`ParentMachine`], and `publish` updates the report.
 
 mod plan;
-mod preparation;
 mod request;
 mod selection;
 mod subscriptions;
@@ -230,6 +229,7 @@ impl Orchestrator {
         let target = event.event.target;
         let entry = ReportEntry::new(
             &event.event,
+            now.mesh,
             &enrolled,
             context.topology.selected(&event.event),
         );
@@ -414,6 +414,14 @@ impl Orchestrator {
                         entry.cancelled = true;
                         entry.prepared_at_cancel = Some(shortfall.ready);
                     });
+                }
+                ParentAction::Reached { event, milestone } => {
+                    let _span = event.span().entered();
+                    // The message's arrival time would omit its wait for this thread.
+                    let now = context.clock.now().mesh;
+                    context
+                        .shared
+                        .update_report(event, |entry| entry.reach(milestone, now));
                 }
                 ParentAction::ToParent(UpMessage::Aggregate(aggregate)) => {
                     let event = aggregate.event;

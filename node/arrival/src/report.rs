@@ -1,6 +1,7 @@
 //! Reports of the events that this node orchestrates.
 
 mod agents;
+mod saved;
 #[cfg(test)]
 mod tests;
 
@@ -8,13 +9,18 @@ use hashlink::LinkedHashMap;
 use mesh30k_api::events::{
     EventAgentRow, EventAgentsPage, EventClassRow, EventReport, PredictionCounts, ReleaseErrorRow,
 };
-use mesh30k_arrival_core::event::{AggregatedAck, CLASSES, Event, EventId, Strategy, Tally};
+use mesh30k_arrival_core::event::{
+    AggregatedAck, CLASSES, Event, EventId, Milestone, Strategy, Tally,
+};
 use mesh30k_arrival_core::quorum::{QuorumDecision, QuorumRates, TrinaryCounts, decide};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities};
 use mesh30k_types::time::TimeUs;
+use serde::{Deserialize, Serialize};
+use tracing::debug;
 
 use self::agents::Counts;
+pub use self::saved::{SavedReports, save_reports};
 use super::directory::Directory;
 
 /// Maximum number of reports kept. Reports of unexpired events are never evicted.
@@ -24,7 +30,7 @@ pub(super) const REPORTS_MAX: usize = 256;
 const ROWS_MAX: usize = 100_000;
 
 /// The kind of message that the report's current counts come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Basis {
     Nothing,
     /// A progress report that decides the quorum.
@@ -33,14 +39,22 @@ enum Basis {
     Correction,
 }
 
-/// The state of one event that this node orchestrates.
-#[derive(Clone, Debug)]
+/// The state of one event that this node orchestrates. Its JSON is a stored format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct ReportEntry {
+    /// Increases with each change, so that only changed reports are saved.
+    #[serde(skip)]
+    revision: u64,
+    dispatched: TimeUs,
+    ready_after_us: Option<u64>,
+    acted_after_us: Option<u64>,
     pub(super) target: TimeUs,
     pub(super) answers: Vec<(String, u64)>,
     pub(super) cancelled: bool,
     /// The number of ready agents, if it was below the minimum.
     pub(super) prepared_at_cancel: Option<u32>,
+    /// A restored event has expired, because the node accepts no more answers to it.
+    #[serde(skip)]
     expires: TimeUs,
     at_once: bool,
     is_action: bool,
@@ -70,6 +84,18 @@ impl Reports {
         self.entries.insert(event, entry);
     }
 
+    /// Adds the reports from before a restart, oldest first.
+    fn restore(&mut self, entries: Vec<(EventId, ReportEntry)>) {
+        let surplus = entries.len().saturating_sub(REPORTS_MAX);
+        self.entries.extend(entries.into_iter().skip(surplus));
+    }
+
+    /// Returns the reports that have a summary.
+    fn ended(&self) -> impl Iterator<Item = (EventId, &ReportEntry)> {
+        self.newest(REPORTS_MAX)
+            .filter(|(_, entry)| entry.has_summary())
+    }
+
     /// Drops the rows of the oldest ended events. The limit on concurrent events bounds the others.
     fn evict_rows(&mut self) {
         let mut newer_rows = 0_usize;
@@ -79,8 +105,8 @@ impl Reports {
             .rev()
             .filter(|entry| entry.is_action && entry.has_summary())
         {
-            if newer_rows >= ROWS_MAX {
-                entry.rows = None;
+            if newer_rows >= ROWS_MAX && entry.rows.take().is_some() {
+                entry.revision += 1;
             }
             newer_rows = newer_rows.saturating_add(entry.rows.as_ref().map_or(0, Vec::len));
         }
@@ -91,7 +117,9 @@ impl Reports {
     }
 
     pub(super) fn get_mut(&mut self, event: EventId) -> Option<&mut ReportEntry> {
-        self.entries.get_mut(&event)
+        let entry = self.entries.get_mut(&event)?;
+        entry.revision += 1;
+        Some(entry)
     }
 
     /// Returns up to `limit` reports, most recently started first.
@@ -135,6 +163,7 @@ impl ReportEntry {
     /// Opens the report of an event. `selected` must be in ascending order of id.
     pub(super) fn new<'a>(
         event: &Event,
+        dispatched: TimeUs,
         enrolled: &[u32; 6],
         selected: impl Iterator<Item = &'a AgentRecord>,
     ) -> Self {
@@ -149,6 +178,10 @@ impl ReportEntry {
 
         let tally = Tally::all_transit(enrolled);
         Self {
+            revision: 0,
+            dispatched,
+            ready_after_us: None,
+            acted_after_us: None,
             target: event.target,
             answers: Vec::new(),
             cancelled: false,
@@ -169,6 +202,16 @@ impl ReportEntry {
 
     pub(super) fn has_summary(&self) -> bool {
         self.basis >= Basis::Summary
+    }
+
+    /// Records that the node learned of a milestone at `now`.
+    pub(super) fn reach(&mut self, milestone: Milestone, now: TimeUs) {
+        let after_us = u64::try_from(now.since_us(self.dispatched)).unwrap_or(0);
+        debug!(?milestone, after_us, "95 % of the agents reached a stage");
+        match milestone {
+            Milestone::Ready => self.ready_after_us = Some(after_us),
+            Milestone::Acted => self.acted_after_us = Some(after_us),
+        }
     }
 
     /// Adds a row for each of the `involved` agents that has none. Unless an action lists its
@@ -294,6 +337,9 @@ impl ReportEntry {
             event,
             state: self.state(now).to_owned(),
             at_us: self.target.0,
+            lead_us: self.target.since_us(self.dispatched),
+            ready_after_us: self.ready_after_us,
+            acted_after_us: self.acted_after_us,
             at_once: self.at_once,
             is_action: self.is_action,
             switches_context: self.switches_context,

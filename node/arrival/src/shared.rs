@@ -42,7 +42,7 @@ pub(super) struct Shared {
     pub(super) quarantined: ArcSwap<BTreeSet<AgentId>>,
     suspicions: Mutex<Outbox>,
     stopped: AtomicBool,
-    reports: Mutex<Reports>,
+    pub(super) reports: Mutex<Reports>,
     upcoming: Mutex<Upcoming>,
     participation: Mutex<ParticipationLog>,
     warm: Mutex<WarmUp>,

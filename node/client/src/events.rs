@@ -28,6 +28,9 @@ use crate::{ApiClient, ClientError, in_parallel};
 /// Margin added to the earliest feasible T. It allows time to sign and submit the event after
 /// planning.
 const EVENT_SLACK_US: i64 = 25_000;
+/// Limit on the extra margin for programs. A slower plan request has waited for something other than
+/// the network.
+const PLAN_TRIP_MAX_US: i64 = 400_000;
 /// Larger margins for successive retries. The node refuses an event if a slow submission leaves too
 /// little time before T.
 const RETRY_SLACKS_US: [i64; 2] = [400_000, 1_500_000];
@@ -308,8 +311,18 @@ fn start_once(
     order: &EventRequest,
     slack_us: i64,
 ) -> Result<Started, EventsError> {
+    let asked_us = wall_us();
     let plan = plan(wallet.client(), order)?;
-    let at_us = order.target_us(&plan, slack_us)?;
+
+    // The node accepts an event that leaves its programs too little time, so no retry would help.
+    // Allow for a distant or busy node, to which the start request takes as long as this one.
+    let trip_us = match plan.programs {
+        0 => 0,
+        _ => wall_us()
+            .saturating_sub(asked_us)
+            .clamp(0, PLAN_TRIP_MAX_US),
+    };
+    let at_us = order.target_us(&plan, slack_us.saturating_add(trip_us))?;
     let event = order.event(at_us, &plan)?;
     let deadline_us = event.deadline.0;
     let signed = wallet.event(event, order.session)?;

@@ -16,7 +16,7 @@ const FINE = [-50000, -20000, -10000, -8000, -6000, -4000, -2000, 0, 2000, 4000,
 const COARSE = [-10000, -5000, 0, 5000, 10000];
 const COARSE_BELOW_PX = 760;
 const BAND_US = 10000;
-const NO_REPORT = 'This node has no report. It forgets its reports when it restarts, although the SLO figures still count those events. Select “Start an event…”, or run:';
+const NO_REPORT = 'This node has no report. It keeps those of the last 256 events that it started. Select “Start an event…”, or run:';
 const [HEIGHT, FOOT, HEAD] = [170, 26, 20];
 
 /** @type {Api['EventReport'][]} */
@@ -83,7 +83,17 @@ function headline(event) {
   return element('p', { class: 'headline', 'data-severity': severity(event) },
     element('b', {}, percent(event.on_time, event.selected)),
     element('span', {}, `${count(event.on_time)} of ${plural(event.selected, 'agent')} ${event.switches_context ? 'switched context' : 'acted'} within 10 ms of T.`,
-      element('small', {}, rest && `${rest}. `, 'Each host measured the times on its own clock. A busy host may notice a program’s start some milliseconds late.')));
+      element('small', {}, rest && `${rest}. `, milestones(event), 'Each host measured the times on its own clock. A busy host may notice a program’s start some milliseconds late.')));
+}
+
+/**
+ * Says how long after dispatch the node knew that 95 % of the agents were ready, and had acted.
+ * @param {Api['EventReport']} event
+ */
+function milestones({ ready_after_us: ready, acted_after_us: acted }) {
+  if (ready === null) return '';
+  const ms = (us) => `${count(Math.round(us / 1000))} ms`;
+  return `95 % were ready after ${ms(ready)}${acted === null ? '' : `, and had acted after ${ms(acted)}`}. `;
 }
 
 /**

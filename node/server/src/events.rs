@@ -175,8 +175,8 @@ pub(super) async fn cancel(
 
 fn missing(id: EventId) -> ApiError {
     ApiError::not_found(format!(
-        "unknown event {id}: it was not started on this node, the node has restarted, or its \
-         report has expired"
+        "unknown event {id}: it was not started on this node, the node restarted before the event \
+         ended, or its report has expired"
     ))
 }
 

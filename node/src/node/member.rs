@@ -120,7 +120,7 @@ pub(super) async fn start_member(
     let healer = mesh30k_repair::heal::start(data, ledger, &mesh, &attached, stop)?;
     attached.join_events(&arrival);
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
-    serve_events(base, &arrival, stop)?;
+    serve_events(base, &arrival, &store, stop)?;
 
     let reported_grid = if config.carbon.report {
         grid.clone()
@@ -174,7 +174,7 @@ pub(super) async fn start_member(
         gateway.models().clone(),
         data.path(),
     );
-    schedule::start(gateway.scores().clone(), data.path(), api.address, stop);
+    schedule::start(&gateway, data.path(), api.address, stop);
 
     let conflicts = mesh30k_repair::conflicts::start(
         data.conflicts(),
@@ -484,6 +484,7 @@ fn arrival_clock(mesh: &MeshHandle) -> ArrivalClock {
 fn serve_events(
     base: &BaseServices,
     arrival: &ArrivalHandle,
+    store: &Store,
     stop: &CancellationToken,
 ) -> Result<(), AcceptError> {
     let ledger = &base.ledger;
@@ -499,6 +500,13 @@ fn serve_events(
         "event-rules",
         (arrival.clone(), ledger.reader().finals(), stop.clone()),
         |(arrival, finals, stop)| Box::pin(arrival::follow_rules(arrival, finals, stop)),
+    );
+
+    let saved = arrival::SavedReports::restore(store.clone(), arrival);
+    spawn_restarted(
+        "event-reports",
+        (arrival.clone(), Arc::new(saved.into()), stop.clone()),
+        |(arrival, saved, stop)| Box::pin(arrival::save_reports(arrival, saved, stop)),
     );
     Ok(())
 }

@@ -168,6 +168,8 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
         _ => format!("{acted} of {selected} started ({timing}), but {failed} then failed"),
     });
 
+    out.lines(milestones(report, verb));
+
     if report.has_summary {
         let absent = report
             .selected
@@ -199,6 +201,15 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
             "Hosts measured these times on their own clocks; the error bound is {bound}."
         ));
     }
+}
+
+/// Says how long after dispatch this node knew that 95 % of the agents were ready, and had acted.
+fn milestones(report: &EventReport, verb: &str) -> Option<String> {
+    let ready = millis(report.ready_after_us?);
+    Some(match report.acted_after_us.map(millis) {
+        Some(acted) => format!("95 % were ready after {ready}, and had {verb} after {acted}"),
+        None => format!("95 % were ready after {ready}"),
+    })
 }
 
 fn write_agents(out: &mut Output, rows: &[EventAgentRow], verb: &str) {

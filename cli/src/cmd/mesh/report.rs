@@ -7,7 +7,7 @@ use mesh30k_api::routes;
 use mesh30k_ledger::types::{SectorId, SpanMs};
 use mesh30k_membership_core::sli::{Granularity, Sli};
 use mesh30k_membership_core::work::WorkCounts;
-use mesh30k_terminal::{grouped, hour, or_dash};
+use mesh30k_terminal::{count, grouped, hour, millis, or_dash};
 
 use crate::render::Output;
 use crate::session::Session;
@@ -91,6 +91,19 @@ impl Report {
             ));
         }
 
+        if let Some(own) = report.own_actions {
+            out.line("");
+            out.line(format!(
+                "This node started {}. From dispatch until it knew, at p95:",
+                count(own.actions as usize, "event")
+            ));
+            out.line(format!(
+                "95 % ready: {}  95 % acted: {}",
+                time_to_milestone(own.ready_after_p95_us),
+                time_to_milestone(own.acted_after_p95_us)
+            ));
+        }
+
         if !report.periods.is_empty() {
             out.line("");
             let headings = [
@@ -127,6 +140,13 @@ impl Report {
         std::iter::once(name)
             .chain(period.rows.iter().map(cell))
             .collect()
+    }
+}
+
+fn time_to_milestone(after_us: Option<u64>) -> String {
+    match after_us {
+        Some(after_us) => millis(after_us),
+        None => "not reached".to_owned(),
     }
 }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use mesh30k_api::events::{CurvePoint, PlanAnswer, PlanRequest, Purpose, SelectedAgent};
 use mesh30k_arrival_core::event::{
-    ALL_AGENTS_PPM, ClassSet, DEFAULT_CONFIDENCE_PPM, Event, HIT_GRID_MS, MAX_DIRECT_HOSTS,
-    MINIMUM_LEAD_US, ParentMachine, PlanInputs, Strategy, plan,
+    ALL_AGENTS_PPM, ClassSet, DEFAULT_CONFIDENCE_PPM, Delivery, Event, HIT_GRID_MS, LeadTimeReport,
+    MAX_DIRECT_HOSTS, MINIMUM_LEAD_US, ParentMachine, PlanInputs, Preparation, Strategy, plan,
 };
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{AgentClass, Capabilities, SectorId};
@@ -16,7 +16,6 @@ use tracing::debug;
 use super::super::context::Context;
 use super::super::refusal::{EventError, ppm};
 use super::super::view::Now;
-use super::preparation::Preparation;
 use super::selection::{names, select};
 use super::{Orchestrator, PlanParams};
 
@@ -38,8 +37,8 @@ impl Orchestrator {
         let selection = select(context, params)?;
         let selected: Vec<&AgentRecord> = context.topology.matching(&selection).collect();
 
-        // Cluster leads probe emulated agents, but not the programs of an action. Each group
-        // therefore has its own estimate of the lead time.
+        // Cluster leads time the work of emulated agents, but only the way to a program. Each
+        // group therefore has its own estimate of the lead time.
         let is_action = request.purpose == Purpose::Action;
         let (programs, probed): (Vec<&AgentRecord>, Vec<&AgentRecord>) = selected
             .iter()
@@ -71,7 +70,11 @@ impl Orchestrator {
             plan(now, &report, &rules, &inputs)?.needs_us
         };
 
-        let preparation = preparation(params, &programs);
+        let delivery = Delivery {
+            tree_us: tree_delay_us(&report, &programs),
+            paths: self.mesh.host_paths(),
+        };
+        let preparation = preparation(now, params, &programs, delivery);
         let counting_us = if minimum > 0 { MINIMUM_LEAD_US } else { 0 };
         let needs_us = probed_us
             .max(preparation.least_us)
@@ -99,6 +102,8 @@ impl Orchestrator {
             least_lead_us = needs_us,
             probed_agents_need_us = probed_us,
             programs_need_us = preparation.ample_us,
+            tree_delay_us = delivery.tree_us,
+            slowest_host = preparation.slowest_host.map(|host| host.0),
             minimum_check_us = counting_us,
             agents = total,
             feasible = target >= earliest,
@@ -229,7 +234,21 @@ fn inputs(request: &PlanRequest, agents: &[&AgentRecord]) -> PlanInputs {
     }
 }
 
-fn preparation(params: &PlanParams, programs: &[&AgentRecord]) -> Preparation {
+/// Returns a high quantile of the delay through the tree to `programs`, or `None` if the report
+/// cannot cover them. A host answers the probes for its programs at once, so their reported lead
+/// time is that delay.
+fn tree_delay_us(report: &LeadTimeReport, programs: &[&AgentRecord]) -> Option<i64> {
+    let classes = class_set(programs.iter().map(|agent| agent.class));
+    let delay_us = report.needed_us(classes, Strategy::Hold);
+    (delay_us > 0 && report.agents(classes) as usize >= programs.len()).then_some(delay_us)
+}
+
+fn preparation(
+    now: TimeUs,
+    params: &PlanParams,
+    programs: &[&AgentRecord],
+    delivery: Delivery<'_>,
+) -> Preparation {
     let directory = &params.directory;
     // A context switch does not call an agent that does not subscribe.
     let work = programs
@@ -242,5 +261,5 @@ fn preparation(params: &PlanParams, programs: &[&AgentRecord]) -> Preparation {
             }
             _ => (agent.node, 0),
         });
-    Preparation::of(work, params.request.context_bytes)
+    Preparation::of(now, work, delivery, params.request.context_bytes)
 }

@@ -3,13 +3,14 @@
 use mesh30k_api::events::{EventAgentRow, ON_TIME_US};
 use mesh30k_arrival_core::event::{AgentOutcome, Miss, MissReason, Stage, Tally};
 use mesh30k_ledger::features::topology::AgentRecord;
+use serde::{Deserialize, Serialize};
 use tracing::debug;
 
 /// Number of misses that a report itself names.
 const MISSES_MAX: usize = 10;
 
 /// The counts that [`mesh30k_api::events::EventReport`] describes.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Counts {
     pub(super) selected: u64,
     pub(super) received: u64,

@@ -1,7 +1,9 @@
 use mesh30k_api::events::{EventFailure, Until};
 use mesh30k_arrival_core::event::{AgentOutcome, EventKind, Miss, MissReason, Stage};
+use mesh30k_home::store::{Store, Table};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{NodeId, Scope};
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -25,7 +27,7 @@ fn record(id: u32) -> AgentRecord {
 fn entry(agents: u32) -> ReportEntry {
     let records: Vec<_> = (1..=agents).map(record).collect();
     let event = EventKind::Cascade.event(Strategy::Hold, TARGET, Vec::new(), &[0; 32]);
-    ReportEntry::new(&event, &[agents, 0, 0, 0, 0, 0], records.iter())
+    ReportEntry::new(&event, TimeUs(0), &[agents, 0, 0, 0, 0, 0], records.iter())
 }
 
 fn summary(outcomes: Vec<AgentOutcome>) -> AggregatedAck {
@@ -209,4 +211,63 @@ fn later_agent_that_acts_is_reported() {
     entry.record(summary(vec![outcome]), false);
     let report = entry.report(id(0), TARGET);
     assert_eq!([report.selected, report.acted], [2, 1]);
+}
+
+/// Returns everything that the API says about the reports, newest first.
+fn served(reports: &Mutex<Reports>) -> Vec<serde_json::Value> {
+    let now = TimeUs(i64::MAX);
+    let reports = reports.lock();
+    let entries = reports.newest(usize::MAX);
+    entries
+        .map(|(event, entry)| serde_json::json!([entry.report(event, now), entry.page(None, 9)]))
+        .collect()
+}
+
+#[test]
+fn ended_reports_survive_a_restart_and_a_backup_up_to_the_limit() {
+    let home = tempfile::tempdir().unwrap();
+    let store = Store::open(home.path()).unwrap();
+    let reports = Mutex::default();
+    let mut saved = SavedReports::load(store.clone(), &reports);
+
+    // The ids are in the opposite order of the starts.
+    let ids: Vec<_> = (0..REPORTS_MAX + 10).rev().map(id).collect();
+    for (number, event) in ids.iter().enumerate() {
+        let mut entry = ReportEntry {
+            dispatched: TimeUs(number as i64),
+            ..entry(2)
+        };
+        entry.reach(Milestone::Ready, TimeUs(700));
+        entry.record(summary(Vec::new()), false);
+        reports.lock().open(*event, entry, TimeUs(i64::MAX));
+        if number % 100 == 0 {
+            saved.save(&reports).unwrap();
+        }
+    }
+    saved.save(&reports).unwrap();
+    let corrected = *ids.last().unwrap();
+    let acted_at = TimeUs(2_000);
+    reports
+        .lock()
+        .get_mut(corrected)
+        .unwrap()
+        .reach(Milestone::Acted, acted_at);
+    saved.save(&reports).unwrap();
+    let mut expected = served(&reports);
+    assert_eq!(expected[0][0]["acted_after_us"], 2_000 - 265);
+    assert_eq!(store.scan(Table::EventReports, &[]).count(), REPORTS_MAX);
+
+    // A running event evicts the oldest report, and is not saved itself.
+    reports.lock().open(id(999), entry(1), TimeUs(i64::MAX));
+    saved.save(&reports).unwrap();
+    expected.pop();
+
+    let backup = tempfile::tempdir().unwrap();
+    store.back_up_to(backup.path()).unwrap();
+    drop((saved, store));
+    for directory in [home, backup] {
+        let restored = Mutex::default();
+        SavedReports::load(Store::open(directory.path()).unwrap(), &restored);
+        assert_eq!(served(&restored), expected);
+    }
 }

@@ -36,6 +36,8 @@ pub enum Table {
     Answers = 12,
     /// The ledger's roles, seats and parameters, as the event log has last reported them.
     LedgerLog = 13,
+    /// The reports of the events that this node has started.
+    EventReports = 14,
 }
 
 impl Table {

@@ -206,6 +206,7 @@ impl SliCollector {
             },
             periods: periods.collect(),
             last_event: sum.last_event.as_ref().map(event_row),
+            own_actions: None,
         }
     }
 

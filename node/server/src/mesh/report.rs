@@ -8,14 +8,14 @@ use axum::extract::State;
 use futures::future::join_all;
 use mesh30k_api::mesh::SlowRow;
 use mesh30k_api::nodes::{NodeParams, NodeRow};
-use mesh30k_api::report::{SliParams, SliReport, SlowParams};
+use mesh30k_api::report::{ActionTimes, SliParams, SliReport, SlowParams};
 use mesh30k_api::routes;
 use mesh30k_ledger::types::{AgentClass, AgentId, NodeId, SectorId};
 use mesh30k_membership::control::Ping;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::impedance::Bottleneck;
-use mesh30k_membership_core::sli::Window;
+use mesh30k_membership_core::sli::{Granularity, Window};
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::roster::RosterNode;
 
@@ -29,6 +29,7 @@ use crate::state::ApiState;
 const NODE_ROWS: usize = 16;
 /// Default number of slow agents listed.
 const SLOW_ROWS: u16 = 10;
+const DAY_US: i64 = 24 * 3_600 * 1_000_000;
 
 pub(crate) fn routes() -> Routes {
     Routes::new()
@@ -41,13 +42,23 @@ async fn report(
     State(state): State<ApiState>,
     Params(params): Params<SliParams>,
 ) -> Result<Json<SliReport>, ApiError> {
-    let mesh = &state.member()?.mesh;
-    Ok(Json(
-        mesh.sectors()
-            .slis()
-            .report(sectors(mesh, params.sector)?, Window::Each(params.by))
-            .await,
-    ))
+    let member = state.member()?;
+    let mesh = &member.mesh;
+    let mut report = mesh
+        .sectors()
+        .slis()
+        .report(sectors(mesh, params.sector)?, Window::Each(params.by))
+        .await;
+
+    if params.sector.is_none() {
+        let span_us = match params.by {
+            Granularity::Hour => DAY_US,
+            Granularity::Day => 30 * DAY_US,
+        };
+        let actions = member.arrival.newest_actions(usize::MAX);
+        report.own_actions = ActionTimes::of(&actions, mesh.now().minus_us(span_us).0);
+    }
+    Ok(Json(report))
 }
 
 async fn nodes(

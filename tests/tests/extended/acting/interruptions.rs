@@ -1,5 +1,6 @@
 //! An action is cancelled or frozen, or loses a member, after its programs have prepared.
 
+use mesh30k_api::events::EventReport;
 use mesh30k_arrival_core::event::MissReason;
 use mesh30k_tests::cli::{Background, CommandOutput, unwrapped};
 use mesh30k_tests::member::Member;
@@ -199,6 +200,7 @@ fn suspended_member_does_not_act_late(ana: &Member, cleo: &Member, witness: &mut
 fn restarted_requester_admits_the_lost_report(ana: &mut Member, witness: &Witness) {
     let (command, event) = prepared(ana, witness);
     let at_us = ana.api().event(event.parse().unwrap()).unwrap().at_us;
+    let cancelled = cancelled_event(ana);
     ana.node = None;
     ana.resume();
     let lost = command.ended();
@@ -213,6 +215,14 @@ fn restarted_requester_admits_the_lost_report(ana: &mut Member, witness: &Witnes
         .iter()
         .any(|action| action.event == event && action.time_us < at_us - CLOCK_ERROR_US);
     assert!(!is_early, "T is {at_us}: {actions:?}");
+    assert_eq!(cancelled_event(ana), cancelled, "an ended report survives");
+}
+
+/// Returns the text of the oldest report, which has ended long ago.
+fn cancelled_event(ana: &Member) -> String {
+    let reports: Vec<EventReport> = ana.api().get("/v1/events?limit=256").unwrap();
+    let oldest = reports.last().expect("the node has no report");
+    ok(ana, &format!("mesh30k event show {}", oldest.event))
 }
 
 fn offline_member_is_not_replaced(ana: &Member, witness: &mut Witness) {

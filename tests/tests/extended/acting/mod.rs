@@ -3,10 +3,12 @@
 
 mod absent;
 mod actions;
+mod comparison;
 mod context;
 mod descriptions;
 mod documented;
 mod interruptions;
+mod lead_time;
 mod plans;
 mod soak;
 mod spread;

@@ -14,8 +14,9 @@ use tracing::debug;
 
 use super::agent_progress::AgentProgress;
 use super::aggregate::Tally;
+use super::host_paths::PathSample;
 use super::lead::AgentLink;
-use super::message::AgentAnswer;
+use super::message::{AgentAnswer, AnswerBody};
 use super::minimum::MINIMUM_CHECK_US;
 use super::outcome::{AgentOutcome, Miss, MissReason, Stage};
 use super::resend::ResendTimer;
@@ -58,9 +59,53 @@ struct Program {
     progress: AgentProgress,
 }
 
+/// Numbers of programs by state. They are updated with each answer, because the orchestrator reads
+/// them after every message, and an action may have tens of thousands of programs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct ProgramCounts {
+    /// Those that have not reported their end.
+    open: u32,
+    /// The open ones that are not known to have received the event.
+    unconfirmed: u32,
+    /// Those that are known to be preparing, ready or running.
+    busy: u32,
+    ready: u32,
+    started: u32,
+}
+
+impl ProgramCounts {
+    fn of(progress: &AgentProgress) -> Self {
+        let is_open = !progress.is_final();
+        let is_active = (Stage::Received..Stage::Finished).contains(&progress.stage);
+        Self {
+            open: is_open.into(),
+            unconfirmed: (is_open && progress.stage == Stage::Selected).into(),
+            busy: (is_active && progress.miss.is_none()).into(),
+            ready: progress.holds().into(),
+            started: progress.has_started().into(),
+        }
+    }
+
+    /// Replaces one program's contribution.
+    fn replace(&mut self, before: Self, after: Self) {
+        for (count, before, after) in [
+            (&mut self.open, before.open, after.open),
+            (&mut self.unconfirmed, before.unconfirmed, after.unconfirmed),
+            (&mut self.busy, before.busy, after.busy),
+            (&mut self.ready, before.ready, after.ready),
+            (&mut self.started, before.started, after.started),
+        ] {
+            *count = count.saturating_add(after).saturating_sub(before);
+        }
+    }
+}
+
 #[derive(Debug)]
 struct HostLine {
     programs: BTreeMap<AgentId, Program>,
+    counts: ProgramCounts,
+    /// When the host last confirmed that it had told another program to prepare.
+    confirmed_at: Option<MeshTimeUs>,
     resend: ResendTimer,
     /// False from the roll call until the host answers.
     is_present: bool,
@@ -76,14 +121,12 @@ impl HostLine {
         open.map(|(agent, program)| (*agent, program.progress.stage))
     }
 
-    fn is_open(&self) -> bool {
-        self.open().next().is_some()
+    const fn is_open(&self) -> bool {
+        self.counts.open > 0
     }
 
     fn has_confirmed(&self, decision: Decision) -> bool {
-        decision == Decision::Prepare
-            && self.is_present
-            && self.open().all(|(_, stage)| stage > Stage::Selected)
+        decision == Decision::Prepare && self.is_present && self.counts.unconfirmed == 0
     }
 
     /// Builds an order for the open agents that have not passed stage `up_to`.
@@ -121,6 +164,8 @@ impl DirectLines {
         for link in programs {
             let new_line = || HostLine {
                 programs: BTreeMap::new(),
+                counts: ProgramCounts::default(),
+                confirmed_at: None,
                 resend: ResendTimer::new(now, target),
                 is_present: true,
             };
@@ -128,15 +173,15 @@ impl DirectLines {
                 target: LocalTimeUs(target.0),
                 ..AgentProgress::default()
             };
+            let counts = ProgramCounts::of(&progress);
             let program = Program {
                 class: link.class,
                 progress,
             };
-            hosts
-                .entry(link.host)
-                .or_insert_with(new_line)
-                .programs
-                .insert(link.agent, program);
+            let line = hosts.entry(link.host).or_insert_with(new_line);
+            if line.programs.insert(link.agent, program).is_none() {
+                line.counts.replace(ProgramCounts::default(), counts);
+            }
         }
 
         Self {
@@ -234,39 +279,74 @@ impl DirectLines {
             return false;
         };
         line.is_present = true;
-        let program = line.programs.get_mut(&answer.agent);
-        program.is_some_and(|program| program.progress.record(now, &answer.body))
+        let Some(Program { progress, .. }) = line.programs.get_mut(&answer.agent) else {
+            return false;
+        };
+
+        let before = ProgramCounts::of(progress);
+        let is_new = progress.record(now, &answer.body);
+        line.counts.replace(before, ProgramCounts::of(progress));
+        if is_new && matches!(answer.body, AnswerBody::Received { .. }) {
+            line.confirmed_at = Some(now);
+        }
+        is_new
     }
 
-    fn progress(&self) -> impl Iterator<Item = &AgentProgress> {
-        self.hosts
-            .values()
-            .flat_map(|line| line.programs.values())
-            .map(|program| &program.progress)
+    /// Returns a sample for each host that has told a program to prepare, or was too late for that.
+    /// `dispatched` is the start of the round trips, if the action measured any.
+    pub(super) fn path_samples(
+        &self,
+        dispatched: Option<MeshTimeUs>,
+        is_below_minimum: bool,
+    ) -> Vec<PathSample> {
+        let mut samples = Vec::new();
+        for (host, line) in &self.hosts {
+            let programs = line.programs.values();
+            let prepared = programs
+                .clone()
+                .filter(|program| program.progress.stage >= Stage::Prepared)
+                .count();
+            let was_too_slow = programs
+                .clone()
+                .any(|program| program.was_too_slow(is_below_minimum));
+
+            if line.confirmed_at.is_some() || was_too_slow {
+                let round_trip = line.confirmed_at.zip(dispatched);
+                samples.push(PathSample {
+                    host: *host,
+                    round_trip_us: round_trip.map(|(end, start)| end.since_us(start)),
+                    prepared: u32::try_from(prepared).unwrap_or(u32::MAX),
+                    was_too_slow,
+                });
+            }
+        }
+        samples
+    }
+
+    /// Returns the number of programs that have started their action.
+    pub(super) fn started(&self) -> u32 {
+        let counts = self.hosts.values().map(|line| line.counts.started);
+        counts.fold(0, u32::saturating_add)
     }
 
     /// Returns the number of ready agents among the `enrolled` ones, given the tree's count.
     pub(super) fn ready(&self, enrolled: u64, by_tree: u32) -> u32 {
-        let present = self
-            .hosts
-            .values()
-            .filter(|line| line.is_present)
-            .flat_map(|line| line.programs.values());
-        let ready = present.filter(|program| program.progress.holds()).count();
-        let ready = u32::try_from(ready).unwrap_or(u32::MAX);
+        let present = self.hosts.values().filter(|line| line.is_present);
+        let ready = present
+            .map(|line| line.counts.ready)
+            .fold(0, u32::saturating_add);
 
         // The tree also counts programs that would get no go, because their hosts do not answer on
         // the direct line.
-        let others = enrolled.saturating_sub(self.progress().count() as u64);
+        let programs: usize = self.hosts.values().map(|line| line.programs.len()).sum();
+        let others = enrolled.saturating_sub(programs as u64);
         let most = ready.saturating_add(u32::try_from(others).unwrap_or(u32::MAX));
         by_tree.clamp(ready, most)
     }
 
     /// Returns whether a program is known to be preparing, ready or running.
     pub(super) fn is_busy(&self) -> bool {
-        let busy = Stage::Received..Stage::Finished;
-        self.progress()
-            .any(|progress| busy.contains(&progress.stage) && progress.miss.is_none())
+        self.hosts.values().any(|line| line.counts.busy > 0)
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -307,6 +387,18 @@ impl DirectLines {
 }
 
 impl Program {
+    /// Returns whether more lead time might have let the program act.
+    fn was_too_slow(&self, is_below_minimum: bool) -> bool {
+        let progress = &self.progress;
+        match progress.miss.as_ref().map(|miss| miss.reason) {
+            Some(MissReason::NotReady) => true,
+            // It was ready, but did not fetch its go before T.
+            Some(MissReason::NoProgram) => progress.stage == Stage::Prepared,
+            Some(MissReason::Cancelled) => is_below_minimum && progress.stage == Stage::Received,
+            _ => false,
+        }
+    }
+
     fn outcome(&self, agent: AgentId) -> AgentOutcome {
         let progress = &self.progress;
         let silence = (!progress.has_started()).then(|| Miss::from(MissReason::NoAnswer));
@@ -347,7 +439,7 @@ fn certainty(outcome: &AgentOutcome) -> (Stage, Option<bool>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::event::{AnswerBody, EventKind, Strategy};
+    use crate::event::{EventKind, Strategy};
 
     const T: MeshTimeUs = MeshTimeUs(5_000_000);
     const LINK: AgentLink = AgentLink {

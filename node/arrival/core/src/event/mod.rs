@@ -22,6 +22,7 @@
 //! the agents' hosts. The upper levels forward it immediately, and only the cluster leads schedule
 //! their messages. Results travel back as an [`AggregatedAck`] per subtree. Each subtree also sends
 //! a periodic [`LeadTimeReport`], from which [`plan()`] computes the earliest feasible T.
+//! [`Preparation`] adds what programs need.
 //!
 //! The hosts of attached agents also get a [`DirectOrder`] from the orchestrator, so that they
 //! depend on no third node.
@@ -44,17 +45,20 @@ mod cascade;
 mod direct;
 mod hedge;
 mod hop_delays;
+mod host_paths;
 mod id;
 mod kind;
 mod lead;
 mod lead_time_report;
 mod message;
+mod milestone;
 mod minimum;
 mod miss;
 mod outcome;
 mod params;
 mod parent;
 mod plan;
+mod preparation;
 mod progress;
 mod question;
 mod resend;
@@ -69,6 +73,7 @@ pub use agreement::Agreement;
 pub use cascade::{Cascade, CascadeForm, CascadeNext, CascadeStep, StepResult};
 pub use direct::{Decision, DirectOrder, MAX_DIRECT_HOSTS};
 pub use hedge::{HedgeBudget, HedgeInputs, HedgePlan, hedge_plan};
+pub use host_paths::HostPaths;
 pub use id::{EventId, EventIdError};
 pub use kind::{EventKind, EventKindError, SUMMARY_AFTER};
 pub use lead::{
@@ -81,12 +86,14 @@ pub use message::{
     HostReply, MAX_BATCH, Prepare, PrepareEntry, Probe, RightCommand, SlotRight, SlotRights,
     UpMessage,
 };
+pub use milestone::Milestone;
 pub use minimum::{MINIMUM_CHECK_US, MINIMUM_LEAD_US, Shortfall};
 pub use miss::{MissCause, miss_cause};
 pub use outcome::{AgentOutcome, MAX_MISS_TEXT_BYTES, Miss, MissReason, Stage};
 pub use params::{ArrivalParams, MAX_RUNS};
 pub use parent::{Enrolment, MAX_CHILDREN, ParentAction, ParentCounters, ParentMachine};
 pub use plan::{ALL_AGENTS_PPM, DEFAULT_CONFIDENCE_PPM, Plan, PlanError, PlanInputs, plan};
+pub use preparation::{Delivery, Preparation};
 pub use progress::is_decided;
 pub use question::{QuestionKind, UnknownQuestion};
 pub use sample::sample;

@@ -17,10 +17,12 @@ use self::run::{ChildRun, ParentRun};
 use super::aggregate::{AggregatedAck, Tally};
 use super::direct::DirectOrder;
 use super::hop_delays::HopDelays;
+use super::host_paths::HostPaths;
 use super::id::EventId;
 use super::lead::AgentLink;
 use super::lead_time_report::LeadTimeReport;
 use super::message::{DownMessage, HostReply, Prepare, UpMessage};
+use super::milestone::Milestone;
 use super::minimum::Shortfall;
 use super::params::{ArrivalParams, MAX_RUNS};
 use super::plan::{Plan, PlanError, PlanInputs, plan};
@@ -73,6 +75,12 @@ pub enum ParentAction {
         event: EventId,
         shortfall: Shortfall,
     },
+    /// Record the time at which the orchestrator learned of a milestone. Each comes at most once,
+    /// and before the report that contains it.
+    Reached {
+        event: EventId,
+        milestone: Milestone,
+    },
 }
 
 /// Number of agents enrolled in one cluster or sector for an event. It is fixed at dispatch and is
@@ -124,6 +132,7 @@ pub struct ParentMachine {
     scope: Scope,
     params: ArrivalParams,
     children: BTreeMap<Scope, Child>,
+    paths: HostPaths,
     runs: BTreeMap<EventId, ParentRun>,
     /// Recently ended events, so that a repeated message does not start one again.
     ended: VecDeque<EventId>,
@@ -142,6 +151,7 @@ impl ParentMachine {
             scope,
             params,
             children: BTreeMap::new(),
+            paths: HostPaths::default(),
             runs: BTreeMap::new(),
             ended: VecDeque::new(),
             last_report: None,
@@ -492,6 +502,11 @@ impl ParentMachine {
         plan(now, &self.lead_time_report(now), &self.params, request)
     }
 
+    /// Returns what the orchestrator's direct lines have measured.
+    pub const fn host_paths(&self) -> &HostPaths {
+        &self.paths
+    }
+
     /// Returns the counters of dropped messages.
     pub fn counters(&self) -> ParentCounters {
         self.counters
@@ -541,10 +556,14 @@ impl ParentMachine {
         let status = run.status();
         let is_over = run.schedule.is_over(now, &status);
         let mut actions = run.check_minimum(now, &status);
+        actions.extend(run.take_milestones(&status));
 
         if let Some(report) = run.schedule.take_if_due(now, &status) {
             if matches!(report, DueReport::Summary { revision: 0 }) {
                 run.log_missing_summaries();
+                for sample in run.path_samples() {
+                    self.paths.record(now, sample);
+                }
             }
             actions.push(run.report(now, report, is_over));
         }

@@ -11,11 +11,16 @@ use mesh30k_types::time::MeshTimeUs;
 use super::aggregate::{AggregatedAck, Tally};
 use super::id::EventId;
 use super::message::{Prepare, UpMessage};
+use super::milestone::Milestone;
 use super::progress::ProgressLimiter;
 use crate::quorum::TrinaryCounts;
 
-/// Minimum time between two reports before the target time.
+/// Minimum time between two reports of readiness.
 const READINESS_INTERVAL_US: i64 = 50_000;
+/// The longer interval that applies while fewer than `MOSTLY_READY_PERCENT` of the agents are ready.
+/// Such counts rarely complete a milestone.
+const EARLY_READINESS_INTERVAL_US: i64 = 200_000;
+const MOSTLY_READY_PERCENT: u64 = 80;
 /// Minimum time between a summary and a correction, except for the last one.
 const CORRECTION_INTERVAL_US: i64 = 250_000;
 /// Maximum time that each level reserves for its last correction to reach the level above.
@@ -195,11 +200,42 @@ impl ReportSchedule {
     }
 
     fn readiness_due(&self, status: &RunStatus) -> Option<MeshTimeUs> {
+        if self.from == Scope::Global {
+            return None;
+        }
+        let dues = [self.confirmation_due(status), self.milestone_due(status)];
+        dues.into_iter().flatten().min()
+    }
+
+    /// Returns when to report more ready agents, so that the sender learns when 95 % are ready.
+    /// This continues after the target time, because a report may still be on its way up then.
+    fn milestone_due(&self, status: &RunStatus) -> Option<MeshTimeUs> {
+        let ready = u64::from(status.ready);
+        // Once the ready agents have started, the progress limiter reports them.
+        let is_news = status.ready > self.sent_ready && ready > status.counts.ready;
+        if !self.is_action || !is_news {
+            return None;
+        }
+
+        let enrolled = status.counts.enrolled();
+        let was_reached = Milestone::is_reached_by(self.sent_ready.into(), enrolled);
+        let interval_us = if Milestone::is_reached_by(ready, enrolled) && !was_reached {
+            0
+        } else if ready.saturating_mul(100) >= enrolled.saturating_mul(MOSTLY_READY_PERCENT) {
+            READINESS_INTERVAL_US
+        } else {
+            EARLY_READINESS_INTERVAL_US
+        };
+        Some(self.last_sent.plus_us(interval_us))
+    }
+
+    /// Returns when to send what the parent needs before the target time: the confirmation of the
+    /// event, and the count for its minimum.
+    fn confirmation_due(&self, status: &RunStatus) -> Option<MeshTimeUs> {
         let is_unconfirmed = status.must_confirm && status.counts.enrolled() != self.sent_enrolled;
         let is_outdated = self.has_minimum && status.ready != self.sent_ready;
         let due = self.last_sent.plus_us(READINESS_INTERVAL_US);
-        let has_parent = self.from != Scope::Global;
-        (has_parent && (is_unconfirmed || is_outdated) && due < self.target).then_some(due)
+        ((is_unconfirmed || is_outdated) && due < self.target).then_some(due)
     }
 }
 

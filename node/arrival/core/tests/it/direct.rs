@@ -1,9 +1,9 @@
 //! An orchestrator whose tree is dead. Agent `n` is on host `n`.
 
 use mesh30k_arrival_core::event::{
-    AgentAnswer, AgentLink, AnswerBody, ArrivalParams, Decision, Enrolment, Event, EventKind,
-    HostReply, MINIMUM_CHECK_US, MissReason, ParentAction, ParentMachine, Prepare, Stage, Strategy,
-    UpMessage,
+    AgentAnswer, AgentLink, AnswerBody, ArrivalParams, Decision, Delivery, Enrolment, Event,
+    EventKind, HostReply, MINIMUM_CHECK_US, Milestone, MissReason, ParentAction, ParentMachine,
+    Preparation, Prepare, Stage, Strategy, UpMessage,
 };
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
@@ -18,6 +18,7 @@ const T: MeshTimeUs = MeshTimeUs(5_000_000);
 fn start(minimum: u32) -> (ParentMachine, Event) {
     let event = Event {
         minimum,
+        prepare_ms: 60_000,
         ..EventKind::Broadcast.event(Strategy::Hold, T, Vec::new(), &[1; 32])
     };
     let context = ChainContext {
@@ -167,4 +168,76 @@ fn summary_has_a_conflict_after_a_start_and_silent_hosts_are_reminded() {
         root.next_wakeup() > Some(deadline),
         "a due timer would spin"
     );
+}
+
+/// Delivers the answer of each host at `now`, and returns the milestones that they complete.
+fn both_answer(root: &mut ParentMachine, now: MeshTimeUs, body: &AnswerBody) -> Vec<Milestone> {
+    let mut milestones = Vec::new();
+    for host in [0, 1].map(NodeId) {
+        assert_eq!(milestones, [], "one of two programs is not 95 %");
+        for action in root.on_direct_reply(
+            now,
+            &HostReply {
+                host,
+                ..reply(body)
+            },
+        ) {
+            if let ParentAction::Reached { milestone, .. } = action {
+                milestones.push(milestone);
+            }
+        }
+    }
+    milestones
+}
+
+#[test]
+fn direct_answers_complete_each_milestone_once() {
+    let (mut root, Event { id: event, .. }) = start(0);
+    let at = LocalTimeUs(0);
+    let armed = AnswerBody::Armed {
+        event,
+        received: at,
+        started: at,
+        armed: at,
+    };
+    let started = AnswerBody::Released {
+        event,
+        released: LocalTimeUs(T.0),
+        late: false,
+        is_running: true,
+        clock_bound_us: None,
+    };
+    let received = AnswerBody::Received { event };
+    for (now, body, milestones) in [
+        (START, &received, &[][..]),
+        (START, &armed, &[Milestone::Ready]),
+        (START, &armed, &[]),
+        (T, &started, &[Milestone::Acted]),
+        (T, &AnswerBody::Finished { event }, &[]),
+    ] {
+        assert_eq!(both_answer(&mut root, now, body), milestones, "{body:?}");
+    }
+}
+
+#[test]
+fn next_lead_time_follows_the_round_trip_unless_a_program_was_too_slow() {
+    for (reason, lead_ms) in [(MissReason::Refused, 523), (MissReason::NotReady, 3_300)] {
+        let (mut root, event) = start(0);
+        let received = AnswerBody::Received { event: event.id };
+        both_answer(&mut root, START.plus_us(200_000), &received);
+        both_answer(&mut root, START.plus_us(900_000), &received);
+        let missed = AnswerBody::Missed {
+            event: event.id,
+            miss: reason.into(),
+        };
+        both_answer(&mut root, T, &missed);
+        root.poll(event.deadline);
+
+        let delivery = Delivery {
+            tree_us: Some(10_000),
+            paths: root.host_paths(),
+        };
+        let next = Preparation::of(event.deadline, [(NodeId(0), 500)], delivery, None);
+        assert_eq!(next.ample_us / 1_000, lead_ms);
+    }
 }

@@ -174,6 +174,7 @@ impl Tree {
                 }
                 ParentAction::ToChild { .. }
                 | ParentAction::BelowMinimum { .. }
+                | ParentAction::Reached { .. }
                 | ParentAction::ToHost { .. } => {}
                 ParentAction::ToParent(message) => self.send_up(message),
             }

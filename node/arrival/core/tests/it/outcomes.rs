@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_arrival_core::event::{
     AgentAnswer, AgentLink, AggregatedAck, AnswerBody, ArrivalParams, DownMessage, Enrolment,
-    Event, EventKind, HostMessage, HostReply, LeadAction, LeadMachine, MINIMUM_LEAD_US, Miss,
-    MissReason, ParentAction, ParentMachine, Prepare, Shortfall, Stage, Strategy, UpMessage,
+    Event, EventKind, HostMessage, HostReply, LeadAction, LeadMachine, MINIMUM_LEAD_US, Milestone,
+    Miss, MissReason, ParentAction, ParentMachine, Prepare, Shortfall, Stage, Strategy, UpMessage,
 };
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
@@ -80,6 +80,8 @@ struct Tree {
     packets: BTreeMap<i64, Vec<Packet>>,
     summaries: Vec<AggregatedAck>,
     shortfall: Option<Shortfall>,
+    /// What the orchestrator has learned, and when.
+    milestones: Vec<(Milestone, i64)>,
 }
 
 fn at(ms: i64) -> MeshTimeUs {
@@ -130,6 +132,7 @@ impl Tree {
             packets: BTreeMap::new(),
             summaries: Vec::new(),
             shortfall: None,
+            milestones: Vec::new(),
         };
         tree.set_roster(AGENTS, AgentClass::B);
         let context = ChainContext {
@@ -281,6 +284,17 @@ impl Tree {
                     self.summaries.push(*summary)
                 }
                 ParentAction::ToParent(_) | ParentAction::ToHost { .. } => {}
+                ParentAction::Reached { milestone, .. } => {
+                    let stage = match milestone {
+                        Milestone::Ready => Stage::Prepared,
+                        Milestone::Acted => Stage::Started,
+                    };
+                    assert!(
+                        self.hosts.iter().all(|host| host.stage >= stage),
+                        "{milestone:?} is untrue"
+                    );
+                    self.milestones.push((milestone, self.now_ms));
+                }
                 ParentAction::BelowMinimum { shortfall, .. } => self.shortfall = Some(shortfall),
             }
         }
@@ -592,4 +606,26 @@ proptest! {
         }
         tree.finish();
     }
+}
+
+#[test]
+fn readiness_reaches_the_sender_in_three_hops_and_before_t() {
+    let mut tree = Tree::start(&[QUICK; 6], 0, vec![Some(150)]);
+    tree.run_until(END_MS);
+    let ready_ms = T_MS - MINIMUM_LEAD_US / 1_000;
+    assert_eq!(tree.milestones[0], (Milestone::Ready, ready_ms + 450));
+    assert!(
+        matches!(tree.milestones[1..], [(Milestone::Acted, ms)] if (450..550).contains(&(ms - T_MS))),
+        "{:?}",
+        tree.milestones
+    );
+}
+
+#[test]
+fn milestone_needs_95_percent() {
+    let mut programs = [QUICK; 6];
+    programs[5] = Program::Declines(MissReason::Refused);
+    let mut tree = Tree::healthy(&programs);
+    tree.run_until(END_MS);
+    assert_eq!(tree.milestones, []);
 }

@@ -3,7 +3,9 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::delay::ErrorHistogram;
-use mesh30k_arrival_core::event::{Event, EventId, MissReason, Reach, Tally, Verb, is_decided};
+use mesh30k_arrival_core::event::{
+    Event, EventId, Milestone, MissReason, Reach, Tally, Verb, is_decided,
+};
 use mesh30k_arrival_core::quorum::{QuorumDecision, QuorumRates, TrinaryCounts, decide};
 use mesh30k_ledger::types::ProposalId;
 use mesh30k_types::time::TimeUs;
@@ -13,7 +15,7 @@ use super::counts::{Counts, Share, millis};
 
 /// Lead time above which a cascade event counts as scheduled. Its duration is then not recorded as
 /// latency, because the sender chose to wait.
-const SCHEDULED_ABOVE_US: i64 = 5_000_000;
+pub const SCHEDULED_ABOVE_US: i64 = 5_000_000;
 
 /// A coordinator's tracking state for one event, kept until the event's summary arrives.
 #[derive(Clone, Copy, Debug)]
@@ -24,9 +26,13 @@ pub struct DispatchedEvent {
     deadline: TimeUs,
     /// Number of selected agents in the sector that are emulated.
     emulated: u64,
-    /// Whether the event is a cascade that has no reason to wait: it is not scheduled, has no
-    /// minimum and selects no programs. Only such events measure cascade latency.
+    /// Whether the event is a cascade that has no reason to wait: it is not scheduled, and has no
+    /// minimum and no context. Only such events measure cascade latency.
     is_prompt_cascade: bool,
+    /// Whether the event selects programs in some sector.
+    has_programs: bool,
+    /// Time at which a progress report first showed that 95 % of the agents were ready.
+    ready_at: Option<TimeUs>,
     /// Time at which a progress report first showed that the quorum was decided.
     decided_at: Option<TimeUs>,
     canary: Option<ProposalId>,
@@ -57,9 +63,7 @@ impl DispatchedEvent {
     /// `None` if the event asks no agent to act.
     pub fn new(event: &Event, sent_at: TimeUs) -> Option<Self> {
         let is_scheduled = event.target.since_us(sent_at) > SCHEDULED_ABOVE_US;
-        // Only an event that selects programs names its orchestrator. They may all be in other
-        // sectors.
-        let waits_for_agents = event.minimum > 0 || event.orchestrator.is_some();
+        let must_wait = is_scheduled || event.minimum > 0 || event.context.is_some();
 
         let dispatched = Self {
             id: event.id,
@@ -67,7 +71,10 @@ impl DispatchedEvent {
             target: event.target,
             deadline: event.deadline,
             emulated: 0,
-            is_prompt_cascade: event.kind == Verb::Act && !is_scheduled && !waits_for_agents,
+            is_prompt_cascade: event.kind == Verb::Act && !must_wait,
+            // Only an event that selects programs names its orchestrator.
+            has_programs: event.orchestrator.is_some(),
+            ready_at: None,
             decided_at: None,
             canary: None,
         };
@@ -86,11 +93,14 @@ impl DispatchedEvent {
         Self { canary, ..self }
     }
 
-    /// Records the time of the quorum decision, which is the end point of the cascade latency. All
-    /// other SLIs are computed from the summary.
+    /// Records the end points of the cascade latency. All other SLIs are computed from the summary.
     pub fn on_progress(&mut self, now: TimeUs, tally: &Tally) {
-        if self.decided_at.is_none() && is_decided(&tally.trinary()) {
-            self.decided_at = Some(now);
+        let states = tally.trinary();
+        if Milestone::is_reached_by(tally.ready.into(), states.enrolled()) {
+            self.ready_at.get_or_insert(now);
+        }
+        if is_decided(&states) {
+            self.decided_at.get_or_insert(now);
         }
     }
 
@@ -115,12 +125,18 @@ impl DispatchedEvent {
             ..Counts::default()
         };
 
-        // The time that programs get to prepare is not the mesh's latency.
-        if self.is_prompt_cascade && emulated == enrolled {
+        if self.is_prompt_cascade {
+            // Programs prepare at once, and then wait out a safety margin, which is no latency.
+            // Emulated agents time their work to end at T.
+            let known_at = if self.has_programs || emulated < enrolled {
+                self.ready_at.or(self.decided_at)
+            } else {
+                self.decided_at
+            };
             // If all agents refuse, the summary comes at once. That must not count as a fast
             // cascade.
             let ended_at = if has_quorum {
-                self.decided_at.unwrap_or(now)
+                known_at.unwrap_or(now)
             } else {
                 now.max(self.deadline)
             };

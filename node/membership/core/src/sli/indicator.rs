@@ -25,9 +25,10 @@ pub enum Sli {
     Conflicts,
     /// Fraction of time during which agents could accept work, averaged over all agents.
     Availability,
-    /// Cascade latency: the time from an event's dispatch to the sector's quorum. A cascade that
-    /// reaches no quorum counts until its deadline. Cascades that select programs, have a minimum
-    /// or are scheduled wait on purpose, and count only towards the other SLIs.
+    /// Cascade latency: the time from dispatch until the sector knows that 95 % of its agents are
+    /// ready or, if the cascade has only emulated agents, have acted. A cascade that reaches no
+    /// quorum counts until its deadline. Cascades that have a minimum or are scheduled wait on
+    /// purpose, and count only towards the other SLIs.
     Cascade,
     /// Time from a failed host's last heartbeat to its recovery.
     HostRecovery,

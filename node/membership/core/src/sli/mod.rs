@@ -24,7 +24,7 @@ mod uptime;
 mod work;
 
 pub use counts::{Counts, Share};
-pub use event::{DispatchedEvent, EventOutcome, LastEvent};
+pub use event::{DispatchedEvent, EventOutcome, LastEvent, SCHEDULED_ABOVE_US};
 pub use history::{Granularity, SliExcerpt, SliHistory, Window};
 pub use indicator::{Sli, Target};
 pub use uptime::{AvailabilitySample, UptimeMeter};

@@ -126,15 +126,20 @@ fn cascade_latency_ends_at_the_quorum_but_shares_come_from_the_summary() {
 }
 
 #[test]
-fn waiting_for_programs_or_a_minimum_is_not_cascade_latency() {
-    let mut tally = Tally {
-        estimated: 4,
-        ..Tally::default()
-    };
-    tally.classes[0] = StateCounts {
-        enrolled: 4,
-        released: 4,
-        ..StateCounts::default()
+fn programs_count_until_they_are_ready_unless_the_cascade_has_a_minimum() {
+    let tally = |ready, released| {
+        let mut tally = Tally {
+            ready,
+            estimated: released,
+            ..Tally::default()
+        };
+        tally.classes[0] = StateCounts {
+            enrolled: 4,
+            released,
+            transit: 4 - released,
+            ..StateCounts::default()
+        };
+        tally
     };
     let with_minimum = Event {
         minimum: 1,
@@ -144,17 +149,20 @@ fn waiting_for_programs_or_a_minimum_is_not_cascade_latency() {
         orchestrator: Some(NodeId(1)),
         ..cascade(3)
     };
-    for (event, emulated) in [
-        (cascade(3), 0),
-        (cascade(3), 3),
-        (with_minimum, 4),
-        (programs_elsewhere, 4),
+    for (event, emulated, latency) in [
+        (cascade(3), 0, Some((1_000, 1))),
+        (cascade(3), 3, Some((1_000, 1))),
+        (programs_elsewhere, 4, Some((1_000, 1))),
+        (with_minimum, 4, None),
     ] {
-        let dispatched = DispatchedEvent::new(&event, at(0))
+        let mut dispatched = DispatchedEvent::new(&event, at(0))
             .unwrap()
             .with_emulated(emulated);
-        let counts = dispatched.outcome(at(3), &tally).unwrap().counts;
-        assert_eq!(Sli::Cascade.read(&counts), None);
+        for (seconds, ready, released) in [(0, 3, 0), (1, 4, 0), (3, 4, 4)] {
+            dispatched.on_progress(at(seconds), &tally(ready, released));
+        }
+        let counts = dispatched.outcome(at(4), &tally(4, 4)).unwrap().counts;
+        assert_eq!(Sli::Cascade.read(&counts), latency);
         assert_eq!(
             [
                 counts.quorum.part,

@@ -9,8 +9,10 @@ use tracing::debug;
 
 use super::super::aggregate::{AggregatedAck, Tally};
 use super::super::direct::{Decision, DirectLines, DirectOrder};
+use super::super::host_paths::PathSample;
 use super::super::lead::AgentLink;
 use super::super::message::{DownMessage, Prepare};
+use super::super::milestone::Milestone;
 use super::super::minimum::{MINIMUM_CHECK_US, Shortfall};
 use super::super::outcome::fit_frame;
 use super::super::resend::{LATE_ENROLMENT_US, ResendTimer};
@@ -44,6 +46,13 @@ impl ChildRun {
             .map_or(self.enrolled, |tally| tally.missing(&self.enrolled))
     }
 
+    /// Returns the number of ready agents. It is capped at the enrolment, so that a child cannot
+    /// meet the minimum with invented agents.
+    fn ready(&self) -> u32 {
+        let enrolled = self.enrolled.into_iter().fold(0, u32::saturating_add);
+        self.tally().map_or(0, |tally| tally.ready.min(enrolled))
+    }
+
     fn has_confirmed(&self) -> bool {
         self.missing() == [0; 6]
     }
@@ -70,6 +79,8 @@ pub(super) struct ParentRun {
     pub(super) schedule: ReportSchedule,
     /// When the orchestrator checks the minimum. `None` once it has done so.
     minimum_check: Option<MeshTimeUs>,
+    /// The last milestone that the orchestrator has announced.
+    milestone: Option<Milestone>,
     is_cancelled: bool,
     is_below_minimum: bool,
 }
@@ -87,6 +98,7 @@ impl ParentRun {
             direct: DirectLines::new(now, event, &[]),
             schedule: ReportSchedule::new(scope, prepare, event.target, now),
             minimum_check: checks_minimum.then(|| event.target.minus_us(MINIMUM_CHECK_US)),
+            milestone: None,
             is_cancelled: false,
             is_below_minimum: false,
         }
@@ -214,6 +226,45 @@ impl ParentRun {
         actions
     }
 
+    /// Returns the milestones that the orchestrator has just learned of, through the tree or
+    /// directly from the hosts.
+    pub(super) fn take_milestones(&mut self, status: &RunStatus) -> Vec<ParentAction> {
+        if self.scope != Scope::Global || !self.signed.event.is_action() {
+            return Vec::new();
+        }
+
+        let acted = status.counts.ready.max(self.direct.started().into());
+        let ready = acted.max(status.ready.max(self.ready_by_tree()).into());
+
+        let mut actions = Vec::new();
+        for (milestone, count) in [(Milestone::Ready, ready), (Milestone::Acted, acted)] {
+            if self.milestone < Some(milestone)
+                && Milestone::is_reached_by(count, status.counts.enrolled())
+            {
+                self.milestone = Some(milestone);
+                let event = self.signed.event.id;
+                actions.push(ParentAction::Reached { event, milestone });
+            }
+        }
+        actions
+    }
+
+    fn ready_by_tree(&self) -> u32 {
+        let children = self.children.values();
+        children.map(ChildRun::ready).fold(0, u32::saturating_add)
+    }
+
+    /// Returns what this action has shown about each host that answered directly.
+    pub(super) fn path_samples(&self) -> Vec<PathSample> {
+        // A host first waits for a context, and for the time to prepare if T is distant.
+        let event = &self.signed.event;
+        let notice_us = i64::from(event.prepare_ms).saturating_mul(1_000);
+        let is_prompt =
+            event.context.is_none() && event.target.since_us(self.received) <= notice_us;
+        self.direct
+            .path_samples(is_prompt.then_some(self.received), self.is_below_minimum)
+    }
+
     /// Returns the retransmissions that are due.
     pub(super) fn resend(&mut self, now: MeshTimeUs) -> Vec<ParentAction> {
         let mut actions = to_hosts(self.direct.resend(now, &self.signed));
@@ -257,7 +308,6 @@ impl ParentRun {
 
     pub(super) fn status(&self) -> RunStatus {
         let mut counts = TrinaryCounts::default();
-        let mut ready = 0_u32;
         for child in self.children.values() {
             let reported = child.tally().map(Tally::trinary).unwrap_or_default();
             let missing: u64 = child.missing().into_iter().map(u64::from).sum();
@@ -267,17 +317,11 @@ impl ParentRun {
                 .transit
                 .saturating_add(reported.transit)
                 .saturating_add(missing);
-
-            // Cap a child's ready count at its enrolment, so that it cannot meet the minimum with
-            // invented agents.
-            let enrolled = child.enrolled.into_iter().fold(0, u32::saturating_add);
-            ready =
-                ready.saturating_add(child.tally().map_or(0, |tally| tally.ready.min(enrolled)));
         }
 
         RunStatus {
             counts,
-            ready: self.direct.ready(counts.enrolled(), ready),
+            ready: self.direct.ready(counts.enrolled(), self.ready_by_tree()),
             must_confirm: self.children.values().any(|child| child.resend.is_some()),
             is_complete: self.children.values().all(|child| child.summary.is_some())
                 && !self.direct.is_busy(),
