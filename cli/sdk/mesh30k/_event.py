@@ -5,16 +5,18 @@ from __future__ import annotations
 import asyncio
 import inspect
 import threading
-import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
+from time import time_ns
+from types import FunctionType
 from typing import Any
 
 from ._errors import Conflict, Fail, Refuse
-from ._timing import QUIET_BEFORE_US, sleep_until, wall_us
+from ._timing import sleep_until
 
-REASON_CHARS_MAX = 120
+REASON_BYTES_MAX = 120
+RESUMABLE_FLAGS = inspect.CO_GENERATOR | inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR
 OPEN_STATES = ("preparing", "ready", "started")
 
 
@@ -44,8 +46,15 @@ class Participant:
     """One agent's part in one event. It calls `on_change` when it has news.
 
     Until `arm`, a lock orders the changes of state. After it, only the caller of
-    `act` changes the state, so that the path at T needs no lock.
+    `act` changes the state, so that the path at T needs no lock. From `arm` until
+    `unmute` it keeps its news, so that the path at T wakes no other thread.
     """
+
+    __slots__ = (
+        "_action", "_at_ns", "_handler", "_is_armed", "_is_cancelled", "_is_muted", "_lock",
+        "_loop", "_not_after_ns", "_on_change", "_reason", "_started_ns", "_task",
+        "_timeout_reason", "agent", "error", "event", "is_async", "is_preparing", "state",
+    )
 
     def __init__(
         self, agent: int, event: Event, handler: Callable[[Event], object],
@@ -63,12 +72,13 @@ class Participant:
         self._loop = loop
         self._on_change = on_change
         self._lock = threading.Lock()
-        self._action: Callable[[], Any] = lambda: None
+        self._action: Callable[[], Any] = do_nothing
         self._is_armed = False
         self._is_cancelled = False
-        self._at_us = 0
-        self._not_after_us = 0
-        self._started_us: int | None = None
+        self._is_muted = False
+        self._at_ns = 0
+        self._not_after_ns = 0
+        self._started_ns: int | None = None
         self._reason: str | None = None
         self._timeout_reason: str | None = None
         self._task: asyncio.Task[Any] | None = None
@@ -79,12 +89,13 @@ class Participant:
 
     def report(self) -> dict[str, Any]:
         # The state is written last and read first, so the other fields belong to it.
-        report: dict[str, Any] = {"agent": self.agent, "state": self.state}
-        if report["state"] != "ready" and self._started_us is not None:
-            report["started_us"] = self._started_us
-        if report["state"] not in OPEN_STATES and self._reason is not None:
+        state = self.state
+        report: dict[str, Any] = {"event": self.event.id, "agent": self.agent, "state": state}
+        if state != "ready" and self._started_ns is not None:
+            report["started_us"] = self._started_ns // 1000
+        if self._reason is not None and state not in OPEN_STATES:
             report["text"] = self._reason
-        if self._timeout_reason is not None and report["state"] != "done":
+        if self._timeout_reason is not None and state != "done":
             report.update(state="failed", text=self._timeout_reason)
         return report
 
@@ -92,7 +103,7 @@ class Participant:
         self.is_preparing = True
         try:
             made = self._handler(self.event)
-            if inspect.isawaitable(made):
+            if not is_plain_function(made) and inspect.isawaitable(made):
                 asyncio.run_coroutine_threadsafe(self._prepare_async(made), self._loop)
             else:
                 self._accept(made)
@@ -106,9 +117,11 @@ class Participant:
             self.decline(error)
 
     def _accept(self, action: object) -> None:
-        if inspect.isgeneratorfunction(action) or inspect.isasyncgenfunction(action):
+        if is_plain_function(action):
+            self._action = action  # type: ignore[assignment]
+        elif inspect.isgeneratorfunction(action) or inspect.isasyncgenfunction(action):
             raise Fail("an action cannot be a generator")
-        if callable(action):
+        elif callable(action):
             self._action = action
             self.is_async = inspect.iscoroutinefunction(action)
         elif action is None and self.event.context is None:
@@ -127,15 +140,22 @@ class Participant:
             if self.state == "preparing":
                 self._fail(error)
 
-    def arm(self, at_us: int, not_after_us: int) -> bool:
-        """Returns True at most once. The caller must then run `act` or `act_async`."""
+    def arm(self, at_ns: int, not_after_ns: int) -> bool:
+        """Returns True at most once. The caller must then run `act` or `act_async`, and `unmute`."""
         with self._lock:
             if self.state != "ready" or self._is_armed:
                 return False
-            self._at_us = at_us
-            self._not_after_us = not_after_us
+            self._at_ns = at_ns
+            self._not_after_ns = not_after_ns
             self._is_armed = True
+            self._is_muted = True
             return True
+
+    def unmute(self) -> None:
+        # `act` writes the state before it reads the flag, so one of the two sees the change.
+        self._is_muted = False
+        if self.state != "ready":
+            self._on_change(self)
 
     def cancel(self) -> None:
         """Prevents the action, unless it has started."""
@@ -158,11 +178,6 @@ class Participant:
             self._loop.call_soon_threadsafe(self._task.cancel)
 
     def act(self) -> None:
-        quiet_from_us = self._at_us - QUIET_BEFORE_US
-        if wall_us() < quiet_from_us:
-            sleep_until(quiet_from_us)
-            # The reporting thread then sleeps through T, and does not compete for the GIL.
-            self._on_change(self)
         if not self._start():
             return
         try:
@@ -188,8 +203,8 @@ class Participant:
         """Runs the coroutine that a plain action, such as a lambda, has returned."""
         self._task = asyncio.current_task()
         try:
-            self._started_us = wall_us()
-            if self._started_us > self._not_after_us:
+            self._started_ns = time_ns()
+            if self._started_ns > self._not_after_ns:
                 raise Fail("the event loop was blocked until the action was too late")
             await made
         except BaseException as error:
@@ -198,22 +213,24 @@ class Participant:
 
     def _start(self) -> bool:
         """Waits for T. If this returns True, the action must be the next call."""
-        while (now_us := time.time_ns() // 1000) < self._at_us:
-            sleep_until(self._at_us)
-        if self._is_cancelled or now_us > self._not_after_us:
+        while (now_ns := time_ns()) < self._at_ns:
+            sleep_until(self._at_ns // 1000)
+        if self._is_cancelled or now_ns > self._not_after_ns:
             self._enter("cancelled" if self._is_cancelled else "woke_late")
             return False
-        self._started_us = now_us
+        self._started_ns = now_ns
         self.state = "started"
-        self._on_change(self)
-        # Waking the reporting thread can cost this one its core for milliseconds.
-        self._started_us = wall_us()
+        if not self._is_muted:
+            self._on_change(self)
+            # Waking the reporting thread can cost this one its core for milliseconds.
+            self._started_ns = time_ns()
         return True
 
     def _fail(self, error: BaseException) -> None:
         if isinstance(error, (Refuse, Conflict, Fail)):
             # The node would refuse a whole batch of reports for one lone surrogate.
-            self._reason = str(error)[:REASON_CHARS_MAX].encode(errors="replace").decode()
+            reason = str(error).encode(errors="replace")
+            self._reason = reason[:REASON_BYTES_MAX].decode(errors="ignore")
         else:
             self._reason = f"the agent raised {type(error).__name__}"
             self.error = error
@@ -225,4 +242,14 @@ class Participant:
 
     def _enter(self, state: str) -> None:
         self.state = state
-        self._on_change(self)
+        if not self._is_muted:
+            self._on_change(self)
+
+
+def do_nothing() -> None:
+    """The action of an agent that only switches its context."""
+
+
+def is_plain_function(value: object) -> bool:
+    """Recognises the usual kind of action, ten times faster than `inspect` does."""
+    return type(value) is FunctionType and not value.__code__.co_flags & RESUMABLE_FLAGS

@@ -18,12 +18,15 @@ from ._attempt import print_trace
 from ._errors import Refuse, Refused
 from ._event import Event, Participant
 from ._node import REQUEST_ERRORS, RETRY_PAUSE_S, Node, is_transient, unpack_field
-from ._timing import QUIET_TIMES, SLEEP_MAX_S, Burst, spawn, wall_us
+from ._timing import QUIET_BEFORE_US, QUIET_TIMES, SLEEP_MAX_S, Burst, spawn, wall_us
 
 OPEN_EVENTS_MAX = 16
 ACTION_TIMEOUT_S = 600.0
 TIMEOUT_CHECK_S = 0.25
-REPORTS_PER_REQUEST_MAX = 500
+# With the longest reasons, this many reports stay below the node's limit of 4 MiB.
+REPORTS_PER_REQUEST_MAX = 4_096
+# Reports wait at most this long for the handlers that have not begun, to share a request with theirs.
+REPORT_LINGER_S = 0.025
 REPORT_PATIENCE_S = 60
 PREPARE_CHECK_US = 5_000
 ACTION_CHECK_US = 1_000
@@ -38,6 +41,9 @@ class Round:
     at_us: int
     participants: dict[int, Participant] = field(default_factory=dict)
     actions: Burst = field(default_factory=lambda: Burst(ACTION_CHECK_US))
+
+    def open_participants(self) -> list[Participant]:
+        return [it for it in self.participants.values() if it.is_open]
 
 
 class Listener:
@@ -56,6 +62,8 @@ class Listener:
         self._rounds: dict[str, Round] = {}
         self._preparations = Burst(PREPARE_CHECK_US)
         self._changed: queue.SimpleQueue[Participant] = queue.SimpleQueue()
+        # Held while a batch of changes is queued, so that one request takes all of them.
+        self._batching = threading.Lock()
 
     def start(self, action_timeout_s: float = ACTION_TIMEOUT_S) -> None:
         spawn(self._poll)
@@ -104,7 +112,7 @@ class Listener:
         for notice in notices:
             by_kind[notice["kind"]].append(notice)
         if by_kind["prepare"]:
-            open_events = self._expire()
+            open_events = self._expire(len(by_kind["prepare"]))
             for notice in by_kind["prepare"]:
                 self._prepare(notice, open_events)
         # Cancellations come first, because a go that is read after T acts at once.
@@ -114,19 +122,18 @@ class Listener:
         for notice in by_kind["go"]:
             self._go(notice)
 
-    def _expire(self) -> Counter[int]:
-        """Forgets past events. Returns the number of open events of each agent."""
-        open_events: Counter[int] = Counter()
+    def _expire(self, new_events: int) -> Counter[int]:
+        """Forgets past events. Counts each agent's open events, unless none can reach the limit."""
         for event_id, known in list(self._rounds.items()):
             if wall_us() > known.at_us + REMEMBER_US:
-                for agent_id, participant in list(known.participants.items()):
+                for participant in known.open_participants():
                     participant.give_up("woke_late")
-                    if not participant.is_open:
-                        del known.participants[agent_id]
+                known.participants = {it.agent: it for it in known.open_participants()}
                 if not known.participants:
                     del self._rounds[event_id]
-            open_events.update(it.agent for it in known.participants.values() if it.is_open)
-        return open_events
+        if len(self._rounds) + new_events <= OPEN_EVENTS_MAX:
+            return Counter()
+        return Counter(it.agent for known in self._rounds.values() for it in known.open_participants())
 
     def _addressees(self, notice: dict[str, Any]) -> list[Participant]:
         known = self._rounds.get(notice["event"])
@@ -147,8 +154,8 @@ class Listener:
             handler = self._handlers[agent_id]
             participant = Participant(agent_id, event, handler, self._loop, self._changed.put)
             known.participants[agent_id] = participant
-            if open_events[agent_id] < OPEN_EVENTS_MAX:
-                open_events[agent_id] += 1
+            if (count := open_events.get(agent_id, 0)) < OPEN_EVENTS_MAX:
+                open_events[agent_id] = count + 1
                 admitted.append(participant.prepare)
             else:
                 participant.decline(Refuse(f"{OPEN_EVENTS_MAX} earlier events have not ended"))
@@ -156,22 +163,31 @@ class Listener:
 
     def _go(self, notice: dict[str, Any]) -> None:
         at_us = notice["at_us"]
-        armed = [it for it in self._addressees(notice) if it.arm(at_us, notice["not_after_us"])]
+        at_ns = at_us * 1000
+        not_after_ns = notice["not_after_us"] * 1000
+        armed = [it for it in self._addressees(notice) if it.arm(at_ns, not_after_ns)]
         if not armed:
             return
         actions = self._rounds[notice["event"]].actions
-        actions.add([it.act for it in armed if not it.is_async], at_us)
+        actions.add_at(at_us, [it.act for it in armed if not it.is_async], lambda: self._unmute(armed))
         if on_loop := [it for it in armed if it.is_async]:
             asyncio.run_coroutine_threadsafe(act_on_loop(on_loop, at_us), self._loop)
+
+    def _unmute(self, participants: list[Participant]) -> None:
+        with self._batching:
+            for participant in participants:
+                participant.unmute()
 
     def _report(self) -> None:
         while True:
             # A participant that has changed twice reports only its latest state.
             batch = {self._changed.get()}
+            self._preparations.drained.wait(REPORT_LINGER_S)
             QUIET_TIMES.wait()
-            while len(batch) < REPORTS_PER_REQUEST_MAX and not self._changed.empty():
-                batch.add(self._changed.get())
-            self._send([{"event": it.event.id, **it.report()} for it in batch])
+            with self._batching:
+                while len(batch) < REPORTS_PER_REQUEST_MAX and not self._changed.empty():
+                    batch.add(self._changed.get())
+            self._send([it.report() for it in batch])
             for participant in batch:
                 if participant.error is not None:
                     print_trace(participant.error)
@@ -193,10 +209,13 @@ class Listener:
 
 
 async def act_on_loop(participants: list[Participant], at_us: int) -> None:
-    """Runs async actions. Their tasks are created before T, because that is slow."""
+    """Runs async actions. Their tasks are created and woken before T, because that is slow.
+
+    The first one then blocks the loop until T, which is also more precise than the loop's timers.
+    """
     is_time = asyncio.Event()
     actions = asyncio.gather(*(it.act_async(is_time) for it in participants))
-    while (left_us := at_us - wall_us()) > 0:
+    while (left_us := at_us - QUIET_BEFORE_US - wall_us()) > 0:
         await asyncio.sleep(min(left_us / 1e6, SLEEP_MAX_S))
     is_time.set()
     await actions

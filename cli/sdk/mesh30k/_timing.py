@@ -6,7 +6,7 @@ import gc
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 # A sleep does not notice that the clock was set or that the machine was suspended.
@@ -80,22 +80,38 @@ class Burst:
         self._lock = threading.Lock()
         self._added = 0
         self._is_watched = False
+        self._follow_ups: list[Callable[[], None]] = []
+        #: Cleared while calls wait for a thread.
+        self.drained = threading.Event()
+        self.drained.set()
 
-    def add(self, calls: Iterable[Callable[[], None]], at_us: int | None = None) -> None:
-        """Queues calls that never raise. With `at_us`, they sleep until that time."""
+    def add(self, calls: list[Callable[[], None]]) -> None:
+        """Queues calls that never raise."""
         with self._lock:
-            for call in calls:
-                self._calls.append(call)
-                self._added += 1
-            if not self._is_watched:
-                spawn(lambda: self._watch(0) if at_us is None else self._watch_at(at_us))
-                self._is_watched = True
+            self._queue(calls, lambda: self._watch(0))
+
+    def add_at(self, at_us: int, calls: list[Callable[[], None]], then: Callable[[], None]) -> None:
+        """Queues calls that sleep until `at_us`. Calls `then` once all have begun, and the quiet time has ended."""
+        with self._lock:
+            self._follow_ups.append(then)
+            self._queue(calls, lambda: self._watch_at(at_us))
+
+    def _queue(self, calls: list[Callable[[], None]], watch: Callable[[], object]) -> None:
+        self._calls.extend(calls)
+        self._added += len(calls)
+        self.drained.clear()
+        if not self._is_watched:
+            spawn(watch)
+            self._is_watched = True
 
     def _watch_at(self, at_us: int) -> None:
         with QUIET_TIMES.around(at_us):
-            self._watch(at_us)
+            follow_ups = self._watch(at_us)
+        for follow_up in follow_ups:
+            follow_up()
 
-    def _watch(self, from_us: int) -> None:
+    def _watch(self, from_us: int) -> list[Callable[[], None]]:
+        """Adds threads until the queue is empty. Returns the follow-ups of its calls."""
         threads = 0
         missing = 1
         with self._lock:
@@ -111,16 +127,19 @@ class Burst:
             with self._lock:
                 if not self._calls:
                     self._is_watched = False
-                    return
+                    self.drained.set()
+                    follow_ups, self._follow_ups = self._follow_ups, []
+                    return follow_ups
                 progress = self._added - len(self._calls) - taken
             taken += progress
             is_stalled = progress < max(CALLS_PER_CHECK_MIN, threads)
             missing = max(threads, 1) if is_stalled else 0
 
     def _drain(self) -> None:
+        take = self._calls.popleft
         while True:
             try:
-                call = self._calls.popleft()
+                call = take()
             except IndexError:
-                return
+                return self.drained.set()
             call()

@@ -4,6 +4,7 @@ It imports the single file of `mesh30k agent sdk`, which also exposes the intern
 """
 
 import asyncio
+import json
 import queue
 import threading
 import unittest
@@ -11,7 +12,7 @@ from unittest.mock import patch
 from urllib.parse import parse_qsl
 
 from mesh30k import OPEN_EVENTS_MAX, Attempt, Call, Conflict, Listener, Refuse, Refused
-from mesh30k import start_loop, wait_listed, wall_us
+from mesh30k import REPORTS_PER_REQUEST_MAX, start_loop, wait_listed, wall_us
 
 WAIT_S = 30
 LOOP = start_loop()
@@ -35,6 +36,7 @@ class EventNode:
         self.agents = list(range(len(handlers)))
         self.answers = queue.SimpleQueue()
         self.reports = {}
+        self.requests = []
         self.report_errors = []
         self.changed = threading.Condition()
         Listener(self, dict(enumerate(handlers)), LOOP, threading.Event()).start(timeout_s)
@@ -48,6 +50,7 @@ class EventNode:
         if self.report_errors:
             raise self.report_errors.pop()
         with self.changed:
+            self.requests.append((wall_us(), body["reports"]))
             self.reports.update({(it["event"], it["agent"]): it for it in body["reports"]})
             self.changed.notify_all()
 
@@ -111,6 +114,31 @@ class Events(unittest.TestCase):
         self.assertEqual(len(self.log), 600)
         for started_us, logged_us in zip(reported, sorted(self.log)):
             self.assertTrue(at_us <= started_us <= logged_us)
+
+    def test_a_full_host_reports_in_one_request_after_its_actions(self):
+        node = EventNode(*[self.plain] * 3_200).prepared()
+        node.requests.clear()
+        with patch("mesh30k.QUIET_AFTER_US", 2_000_000):
+            node.tell("go")
+            node.expect(*["done"] * 3_200)
+        [(sent_us, reports)] = node.requests
+        self.assertEqual((len(reports), len(self.log)), (3_200, 3_200))
+        self.assertLess(max(self.log), sent_us)
+
+    def test_action_that_outlasts_the_first_report_is_reported_again(self):
+        node = EventNode(lambda _: self.released.wait, self.plain).prepared()
+        node.tell("go")
+        node.expect("started", "done")
+        self.released.set()
+        node.expect("done", "done")
+
+    def test_longest_reasons_fit_a_request(self):
+        for letter in "\x01\U0001F600\ud800":
+            node = EventNode(raising(Refuse(letter * 500)))
+            node.tell("prepare", event="e" * 32)
+            [row] = node.expect("refused", event="e" * 32)
+            row.update(agent=2**64 - 1, started_us=wall_us())
+            self.assertLess(len(json.dumps([row] * REPORTS_PER_REQUEST_MAX)), 4 << 20)
 
     def test_hanging_agents_do_not_block_others(self):
         node = EventNode(lambda _: self.released.wait(),
