@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use mesh30k_arrival_core::event::HostReply;
 use mesh30k_ledger::types::NodeId;
 
 use super::wire::Bundled;
@@ -21,6 +22,21 @@ pub(super) struct Bundles(BTreeMap<NodeId, Vec<Bundled>>);
 impl Bundles {
     pub(super) fn push(&mut self, to: NodeId, item: Bundled) {
         self.0.entry(to).or_default().push(item);
+    }
+
+    /// Queues a copy of answers for an orchestrator. It joins an earlier copy if that has room,
+    /// because the orchestrator ignores clusters, and a large host has a hundred of them.
+    pub(super) fn push_copy(&mut self, to: NodeId, copy: HostReply) {
+        let items = self.0.entry(to).or_default();
+        for item in items.iter_mut().rev() {
+            if let Bundled::DirectAnswers(earlier) = item {
+                if earlier.answers.len() + copy.answers.len() > ANSWERS_MAX {
+                    break;
+                }
+                return earlier.answers.extend(copy.answers);
+            }
+        }
+        items.push(Bundled::DirectAnswers(copy));
     }
 
     /// Drains all pending items and splits them into frames.
@@ -61,7 +77,45 @@ pub(super) fn chunks<T>(mut items: Vec<T>, most: usize) -> impl Iterator<Item = 
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_arrival_core::event::{AgentAnswer, AnswerBody, EventId};
+    use mesh30k_ledger::types::{AgentId, ClusterId, SectorId};
+
     use super::*;
+
+    #[test]
+    fn copies_of_many_clusters_fill_few_frames_in_order() {
+        let answer = |id| AgentAnswer {
+            agent: AgentId(id),
+            slot: AgentId(id),
+            body: AnswerBody::Received {
+                event: EventId([1; 16]),
+            },
+        };
+        let all: Vec<AgentAnswer> = (0..6_000).map(answer).collect();
+
+        let mut bundles = Bundles::default();
+        for (index, answers) in (0..).zip(all.chunks(30)) {
+            let sector = SectorId(0);
+            let copy = HostReply {
+                cluster: ClusterId { sector, index },
+                host: NodeId(1),
+                answers: answers.to_vec(),
+            };
+            bundles.push_copy(NodeId(2), copy);
+        }
+
+        let frames: Vec<_> = bundles.take_frames().map(|(_, items)| items).collect();
+        let [first, second] = frames.as_slice() else {
+            panic!("{} frames", frames.len());
+        };
+        let ([Bundled::DirectAnswers(first)], [Bundled::DirectAnswers(second)]) =
+            (first.as_slice(), second.as_slice())
+        else {
+            panic!("a frame has several items");
+        };
+        assert!(first.answers.len() <= ANSWERS_MAX);
+        assert!(first.answers.iter().chain(&second.answers).eq(&all));
+    }
 
     #[test]
     fn chunks_preserve_all_items() {

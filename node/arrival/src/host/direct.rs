@@ -13,7 +13,6 @@ use super::super::bundle::Bundles;
 use super::super::context::Context;
 use super::super::refusal::Refusal;
 use super::super::view::Now;
-use super::super::wire::Bundled;
 use super::Host;
 
 impl Host {
@@ -104,7 +103,7 @@ impl Host {
                 host: reply.host,
                 answers,
             };
-            bundles.push(orchestrator, Bundled::DirectAnswers(copy));
+            bundles.push_copy(orchestrator, copy);
         }
     }
 }
