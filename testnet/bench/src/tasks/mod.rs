@@ -83,7 +83,8 @@ pub enum TaskBench {
     Queue(QueueArgs),
     /// Measure how close to T real programs act, and compare the reports with their logs.
     #[command(
-        after_help = "Example: mesh30k-bench subscribers --scenarios groups --agents 3000,6000,9000"
+        after_help = "Examples:\n  mesh30k-bench subscribers --nodes 4 --agents 2000 --events 5\n  \
+            mesh30k-bench subscribers --scenarios groups --agents 3000,12000"
     )]
     Subscribers(SubscribersArgs),
     /// Benchmark blob transfer between nodes against rsync over ssh.
@@ -149,7 +150,7 @@ impl TaskBench {
             Self::Map { megabytes, testbed } => map::run(&testbed.start(4, None, json)?, megabytes),
             Self::Parts { parts, testbed } => parts::run(&testbed.start(4, None, json)?, parts),
             Self::Queue(args) => args.run(),
-            Self::Subscribers(args) => args.run(),
+            Self::Subscribers(args) => args.run(json),
             Self::Blob { megabytes, testbed } => {
                 blob::run(&testbed.start(5, None, json)?, megabytes)
             }

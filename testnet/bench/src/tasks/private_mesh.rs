@@ -25,7 +25,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ("resources.back_off_when_busy", "false"),
 ];
 /// A benchmark must not announce itself on the LAN, or change its router.
-const ISOLATED: [(&str, &str); 2] = [
+pub(super) const ISOLATED: [(&str, &str); 2] = [
     ("p2p.port_mapping", "false"),
     ("p2p.lan_discovery", "false"),
 ];

@@ -15,7 +15,7 @@ use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_sandbox::programs::TOOLBOX;
 use mesh30k_terminal::Console;
 use mesh30k_testnet::launcher::{Fleet, ResourceProfile};
-use mesh30k_testnet::layout::Layout;
+use mesh30k_testnet::layout::{Layout, NodeLayout};
 use mesh30k_testnet::size::Size;
 use mesh30k_testnet::stop::StopFlag;
 use mesh30k_testnet::{bonds, ready};
@@ -90,19 +90,9 @@ impl TestbedArgs {
             .account_key()?
             .public();
         let requester_account = KeyPolicy::single(requester_key).account().to_string();
-        for (key, value) in settings
-            .iter()
-            .chain(&[("native.allow", requester_account.as_str())])
-        {
-            for node in &layout.nodes {
-                fs::write(
-                    &node.config,
-                    Layers::new()
-                        .file(&node.config)?
-                        .flag("bench", key, value)?
-                        .to_text()?,
-                )?;
-            }
+        for node in &layout.nodes {
+            override_settings(node, settings)?;
+            override_settings(node, &[("native.allow", &requester_account)])?;
         }
 
         let started_us = monotonic_us();
@@ -130,6 +120,15 @@ impl TestbedArgs {
             folder,
         })
     }
+}
+
+/// Changes these settings in a node's configuration file.
+pub(super) fn override_settings(node: &NodeLayout, settings: &[(&str, &str)]) -> Result<()> {
+    let mut layers = Layers::new().file(&node.config)?;
+    for (key, value) in settings {
+        layers = layers.flag("bench", key, value)?;
+    }
+    Ok(fs::write(&node.config, layers.to_text()?)?)
 }
 
 impl Testbed {

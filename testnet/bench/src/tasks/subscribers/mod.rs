@@ -1,9 +1,12 @@
 //! `bench subscribers`: how close to T real programs act, according to their own logs.
 //!
-//! All members run on this machine, so the logs share one real clock. Each scenario starts a new
-//! private mesh.
+//! All nodes run on this machine, so the logs share one real clock. Each scenario starts a new
+//! network: a public testnet for [`world`], and a private mesh for the others.
 
+mod cities;
+mod group;
 mod round;
+mod world;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,17 +15,21 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum, value_parser};
 use mesh30k_platform::process::Stat;
+use mesh30k_terminal::Console;
 use mesh30k_testnet::process::NodeProcess;
+use mesh30k_testnet::stop::StopFlag;
 
 use self::round::Round;
+use self::world::World;
 use super::private_mesh::{Member, PrivateMesh};
 use super::report::TaskReport;
 use super::testbed::TestbedArgs;
 use crate::mesh::usage::Memory;
 use crate::tools::now;
 
-const GOAL: &str = "no program acts early; the reports of SDK programs agree with their logs \
-    within 2 ms; 99 % of 3,000 agents act within 10 ms of T, and the report names the others";
+const GOAL: &str = "30,000 subscribers all act once and never early, 95 % of them within 10 ms of \
+    T; at p95, the sender knows within 1 s that 95 % are ready; the reports of SDK programs agree \
+    with their logs within 2 ms, and name the agents that miss T";
 const CLIENT: &str = include_str!("client.py");
 /// A bash script that logs its start without a second process. `$0` is the log, and `$1` is the
 /// agent's name.
@@ -37,24 +44,38 @@ const POLL: Duration = Duration::from_millis(100);
 #[derive(Args, Debug)]
 pub struct SubscribersArgs {
     /// Scenarios to run, separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "sdk,plain,groups")]
+    #[arg(long, value_delimiter = ',', default_value = "world")]
     scenarios: Vec<Scenario>,
     /// Number of programs in the scenarios `sdk` and `plain`.
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(3..=600))]
     programs: u32,
-    /// Number of agents in the scenario `groups`. To find this machine's limit, give several,
-    /// separated by commas.
-    #[arg(long, value_delimiter = ',', default_value = "3000", value_parser = value_parser!(u32).range(3..=30_000))]
+    /// Number of agents in the scenarios `world` and `groups`. To find this machine's limit, give
+    /// several, separated by commas.
+    #[arg(long, value_delimiter = ',', default_value = "30000", value_parser = value_parser!(u32).range(3..=30_000))]
     agents: Vec<u32>,
     /// Number of events in each scenario.
-    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..=1_000))]
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u32).range(1..=1_000))]
     events: u32,
+    /// Number of nodes in the scenario `world`.
+    #[arg(long, default_value_t = 30, value_parser = value_parser!(u32).range(1..=128))]
+    nodes: u32,
+    /// Lead time in the scenario `world`, in milliseconds. Default: the sender chooses.
+    #[arg(long, value_parser = value_parser!(u32).range(1..=60_000))]
+    lead_ms: Option<u32>,
+    /// Time between attaching and the first event in the scenario `world`, in seconds.
+    #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(1..=3_600))]
+    settle: u64,
+    /// Run as one program of the scenario `world`, with this JSON configuration (internal).
+    #[arg(long, hide = true)]
+    serve: Option<String>,
     #[command(flatten)]
     testbed: TestbedArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Scenario {
+    /// One Rust process for each node of a public network, whose links have recorded delays.
+    World,
     /// One Python process for each agent.
     Sdk,
     /// Programs that `agent attach --on-event` starts at T. Their logged times include the startup
@@ -66,8 +87,13 @@ enum Scenario {
 }
 
 impl SubscribersArgs {
-    pub(super) fn run(&self) -> Result<TaskReport> {
+    pub(super) fn run(&self, json: bool) -> Result<TaskReport> {
         let mut report = TaskReport::new(GOAL);
+        if let Some(config) = &self.serve {
+            group::serve(&serde_json::from_str(config)?)?;
+            return Ok(report);
+        }
+
         report.add(
             "cores",
             std::thread::available_parallelism()?.get() as f64,
@@ -76,6 +102,7 @@ impl SubscribersArgs {
 
         for &scenario in &self.scenarios {
             let (title, counts) = match scenario {
+                Scenario::World => ("subscribers in Rust", self.agents.clone()),
                 Scenario::Sdk => ("SDK processes", vec![self.programs]),
                 Scenario::Plain => ("plain programs", vec![self.programs]),
                 Scenario::Groups => ("agents in groups", self.agents.clone()),
@@ -84,7 +111,7 @@ impl SubscribersArgs {
                 report.add(title, count.into(), "");
                 // A search for the limit may end with a failure, which must not lose the earlier
                 // results.
-                if let Err(error) = self.measure(scenario, count as usize, &mut report) {
+                if let Err(error) = self.measure(scenario, count as usize, json, &mut report) {
                     bail!(
                         "{count} {title}: {error:#}\nThe results until then:\n{}",
                         report.lines().join("\n")
@@ -95,7 +122,13 @@ impl SubscribersArgs {
         Ok(report)
     }
 
-    fn measure(&self, scenario: Scenario, count: usize, report: &mut TaskReport) -> Result<()> {
+    fn measure(
+        &self,
+        scenario: Scenario,
+        count: usize,
+        json: bool,
+        report: &mut TaskReport,
+    ) -> Result<()> {
         let dir = self
             .testbed
             .dir
@@ -105,6 +138,17 @@ impl SubscribersArgs {
             dir,
             program: self.testbed.program.clone(),
         };
+        if scenario == Scenario::World {
+            let world = World {
+                nodes: self.nodes as usize,
+                subscribers: count,
+                events: self.events,
+                lead_us: self.lead_ms.map(|ms| i64::from(ms) * 1_000),
+                settle: Duration::from_secs(self.settle),
+            };
+            return world.measure(&testbed, &Console::new(json), report);
+        }
+
         let mesh = PrivateMesh::with_members(
             &testbed,
             count.div_ceil(AGENTS_PER_MEMBER_MAX).max(MEMBERS_MIN),
@@ -219,20 +263,25 @@ fn attach(
         clients.push(member.spawn(name, program, &arguments)?);
     }
 
+    wait_attached(&mut clients, ATTACH_TIMEOUT, &mesh.stop)?;
+    Ok(clients)
+}
+
+fn wait_attached(clients: &mut [NodeProcess], timeout: Duration, stop: &StopFlag) -> Result<()> {
     let began = now();
-    for client in &mut clients {
-        while !fs::read_to_string(client.log())?.contains("until Ctrl-C") {
-            if client.ended().is_some() || began.elapsed() > ATTACH_TIMEOUT {
+    for client in clients {
+        while !fs::read_to_string(client.log())?.contains(group::ATTACHED) {
+            if client.ended().is_some() || began.elapsed() > timeout {
                 bail!(
                     "{} did not attach: {}",
                     client.name(),
                     fs::read_to_string(client.log())?
                 );
             }
-            mesh.stop.pause(POLL)?;
+            stop.pause(POLL)?;
         }
     }
-    Ok(clients)
+    Ok(())
 }
 
 /// Includes the threads that have ended, because the SDK starts new ones for each event.

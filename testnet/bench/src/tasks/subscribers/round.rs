@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::events::{EventAgentRow, ON_TIME_US, PlanAnswer};
 use mesh30k_arrival_core::event::EventId;
+use mesh30k_client::events::Started;
 use serde::Deserialize;
 
 use super::super::private_mesh::PrivateMesh;
@@ -31,6 +32,8 @@ struct Broadcast {
 struct Action {
     acted_us: i64,
     prepared_us: Option<i64>,
+    /// T by the clock of the agent's node. Only the Rust program logs it.
+    due_us: Option<i64>,
 }
 
 /// The measurements of one event.
@@ -42,6 +45,10 @@ pub(super) struct Round {
     prepare_us: Option<i64>,
     /// Each logged start minus T.
     errors_us: Vec<i64>,
+    /// For each agent, T by its node's clock minus the true T.
+    clock_errors_us: Vec<i64>,
+    /// For each agent, its start minus T by its node's clock.
+    wake_delays_us: Vec<i64>,
     /// The distance between each reported start and the logged one.
     differences: Vec<Duration>,
     /// Agents that the report calls on time, but whose log line is not. The two clock readings can
@@ -76,6 +83,29 @@ impl Round {
         let actions = parse_log(&fs::read_to_string(log)?, &sent.event.to_string())?;
         Self::compare(&sent, &text, &actions, names)
             .with_context(|| format!("event {}", sent.event))
+    }
+
+    /// Measures an event by the log alone. Fails if an agent acts twice, or before the time that its
+    /// node gave it.
+    pub(super) fn of_log(started: &Started, log: &str, agents: usize) -> Result<Self> {
+        let mut round = Self {
+            agents,
+            lead_us: started.at_us - started.plan.now_us,
+            ..Self::default()
+        };
+
+        for (name, action) in parse_log(log, &started.id.to_string())? {
+            let due_us = action.due_us.context("a log line is too short")?;
+            let delay_us = action.acted_us - due_us;
+            ensure!(delay_us >= 0, "{name} acted {} µs early", -delay_us);
+
+            let prepare_us = action.prepared_us.map(|us| us - started.plan.now_us);
+            round.prepare_us = round.prepare_us.max(prepare_us);
+            round.errors_us.push(action.acted_us - started.at_us);
+            round.clock_errors_us.push(due_us - started.at_us);
+            round.wake_delays_us.push(delay_us);
+        }
+        Ok(round)
     }
 
     fn compare(
@@ -178,11 +208,13 @@ fn parse_log(log: &str, event: &str) -> Result<BTreeMap<String, Action>> {
             bail!("the log line `{line}` has no time; plain programs need bash 5");
         };
         let prepared_us = rest.first().map(|field| field.parse::<i64>()).transpose()?;
+        let due_us = rest.get(1).map(|field| field.parse::<i64>()).transpose()?;
         let earlier = actions.insert(
             (*name).to_owned(),
             Action {
                 acted_us: acted_us.parse()?,
                 prepared_us,
+                due_us,
             },
         );
         ensure!(earlier.is_none(), "{name} acted twice in event {event}");
@@ -211,6 +243,10 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
             sorted(|round| Some(round.lead_us)).first().copied(),
         ),
         (
+            "lead time, longest",
+            sorted(|round| Some(round.lead_us)).last().copied(),
+        ),
+        (
             "time to prepare, longest",
             sorted(|round| round.prepare_us).last().copied(),
         ),
@@ -235,7 +271,24 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
         }
     }
 
+    let pooled = |of: fn(&Round) -> &Vec<i64>| rounds.iter().flat_map(of).copied().collect();
+    add_ranks(
+        report,
+        "node's clock behind",
+        pooled(|round| &round.clock_errors_us),
+    );
+    add_ranks(
+        report,
+        "start after the node's T",
+        pooled(|round| &round.wake_delays_us),
+    );
+
     let shares = || rounds.iter().map(Round::on_time_percent);
+    report.add(
+        "  within 10 ms of T, all events",
+        shares().sum::<f64>() / rounds.len() as f64,
+        "%",
+    );
     report.add(
         "  within 10 ms of T, median event",
         median(shares().collect()),
@@ -252,6 +305,8 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
         .map(|round| round.agents - round.errors_us.len())
         .sum();
     let unnamed: usize = rounds.iter().map(|round| round.unnamed).sum();
+    let early = errors_us.partition_point(|error_us| *error_us < 0);
+    report.add("  acted before T, all events", early as f64, "");
     report.add("  did not act, all events", missing as f64, "");
     report.add(
         "  reported on time but logged late, all events",
@@ -278,6 +333,17 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
                 difference_us / 1e3,
                 "ms",
             );
+        }
+    }
+}
+
+/// Adds the range, the median and the 95th percentile (nearest rank) of some times to `report`.
+pub(super) fn add_ranks(report: &mut TaskReport, name: &str, mut times_us: Vec<i64>) {
+    times_us.sort_unstable();
+    for (rank, percent) in [("least", 0), ("median", 50), ("p95", 95), ("most", 100)] {
+        let index = (times_us.len() * percent).div_ceil(100).saturating_sub(1);
+        if let Some(time_us) = times_us.get(index) {
+            report.add(format!("  {name}, {rank}"), *time_us as f64 / 1e3, "ms");
         }
     }
 }
