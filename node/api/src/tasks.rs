@@ -35,7 +35,9 @@ use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{Hash, NodeId, TxId, Uftns};
 pub use mesh30k_tasks_core::filter::{NamePattern, TaskFilter};
-pub use mesh30k_tasks_core::spec::group::{GroupStatus, PartStart};
+pub use mesh30k_tasks_core::schedule::choice::{CallEstimate, Choice, LeftCopy, LeftReason};
+pub use mesh30k_tasks_core::schedule::work_time::WorkSource;
+pub use mesh30k_tasks_core::spec::group::{Comparison, GroupStatus, PartStart};
 pub use mesh30k_tasks_core::spec::minimum::Minimum;
 pub use mesh30k_tasks_core::spec::secrets::Secrets;
 pub use mesh30k_tasks_core::spec::{

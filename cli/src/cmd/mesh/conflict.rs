@@ -1,5 +1,7 @@
 //! `mesh30k mesh conflict`: inspects and resolves conflicts, and verifies a sector's conflict log.
 
+mod sides;
+
 use anyhow::{Result, anyhow, bail};
 use clap::{Subcommand, ValueEnum};
 use mesh30k_api::conflicts::{ConflictList, ConflictLogParams, ConflictParams, ConflictRow};
@@ -11,10 +13,12 @@ use mesh30k_membership_core::conflict::{
 };
 use mesh30k_terminal::{from_now, utc};
 
+use crate::exit::UsageError;
+use crate::member_names::MemberNames;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 
-/// Review and resolve conflicts (wrong answers) and quarantines.
+/// Review and resolve conflicts (wrong or differing answers) and quarantines.
 #[derive(Subcommand)]
 pub(crate) enum Conflict {
     /// List open conflicts by priority, followed by quarantines.
@@ -36,21 +40,26 @@ pub(crate) enum Conflict {
         limit: u16,
     },
     /// Show a conflict with its evidence and verification result.
+    ///
+    /// For differing outputs, the node that ran the task also shows the input, each side's output
+    /// and where they first differ.
     #[command(after_help = "Example: mesh30k mesh conflict show 0:17")]
     Show {
         /// Conflict ID (SECTOR:NUMBER), as shown by `mesh conflict list`.
         id: ConflictId,
     },
-    /// Resolve a conflict, or release its agent from quarantine.
-    #[command(
-        after_help = "Example: mesh30k mesh conflict resolve 0:17 release --reason \"memory \
-            replaced\""
-    )]
+    /// Resolve a conflict, choose one of its sides, or release its agent from quarantine.
+    #[command(after_help = "Examples:\n  \
+        mesh30k mesh conflict resolve 0:17 release --reason \"memory replaced\"\n  \
+        mesh30k mesh conflict resolve 0:18 choose --side 2 --reason \"newer data\"")]
     Resolve {
         /// Conflict ID (SECTOR:NUMBER), as shown by `mesh conflict list`.
         id: ConflictId,
         /// Your decision.
         decision: Decision,
+        /// With `choose`, the side that is right, as numbered by `mesh conflict show`.
+        #[arg(long, value_name = "N")]
+        side: Option<u8>,
         /// Reason for the decision, logged with your signature.
         #[arg(long)]
         reason: String,
@@ -75,6 +84,23 @@ pub(crate) enum Decision {
     Dismiss,
     /// Release the agent from quarantine; the report stays confirmed.
     Release,
+    /// Settle differing outputs for the side in --side; nobody is quarantined.
+    Choose,
+}
+
+impl Decision {
+    fn verdict(self, side: Option<u8>) -> Result<ConflictDecision, UsageError> {
+        match (self, side) {
+            (Self::Choose, Some(side)) => Ok(ConflictDecision::Side(side)),
+            (Self::Choose, None) => Err(UsageError(
+                "`choose` needs --side N; `mesh30k mesh conflict show` numbers the sides".into(),
+            )),
+            (_, Some(_)) => Err(UsageError("--side applies only to `choose`".into())),
+            (Self::Uphold, None) => Ok(ConflictDecision::Upheld),
+            (Self::Dismiss, None) => Ok(ConflictDecision::Dismissed),
+            (Self::Release, None) => Ok(ConflictDecision::Released),
+        }
+    }
 }
 
 impl Conflict {
@@ -100,29 +126,26 @@ impl Conflict {
                 let conflicts = session.client()?.call(routes::CONFLICTS.query(&query))?;
                 list(session, &conflicts, if_none)
             }
-            Self::Show { id } => Ok(show(&session.client()?.call(routes::CONFLICT.at(&id))?)),
+            Self::Show { id } => {
+                let row = session.client()?.call(routes::CONFLICT.at(&id))?;
+                Ok(show(session, &row))
+            }
             Self::Resolve {
                 id,
                 decision,
+                side,
                 reason,
                 key,
             } => {
-                let verdict = match decision {
-                    Decision::Uphold => ConflictDecision::Upheld,
-                    Decision::Dismiss => ConflictDecision::Dismissed,
-                    Decision::Release => ConflictDecision::Released,
-                };
+                let verdict = decision.verdict(side)?;
                 let wallet = session.operator_wallet(&key)?;
                 let order = wallet.order(ResolveCommand {
                     conflict: id,
                     verdict,
                     reason,
                 })?;
-                Ok(show(
-                    &wallet
-                        .client()
-                        .call(routes::RESOLVE_CONFLICT.with(&order))?,
-                ))
+                let request = routes::RESOLVE_CONFLICT.with(&order);
+                Ok(show(session, &wallet.client().call(request)?))
             }
             Self::Verify { sector } => verify(session, sector),
         }
@@ -175,7 +198,7 @@ fn priority(observation: &Observation) -> String {
     }
 }
 
-fn show(row: &ConflictRow) -> Output {
+fn show(session: &Session, row: &ConflictRow) -> Output {
     let mut out = Output::new(row);
     let id = row.id();
     let case = &row.case;
@@ -195,6 +218,13 @@ fn show(row: &ConflictRow) -> Output {
     for (name, value) in evidence(&conflict.observation) {
         fact(name, value);
     }
+    if let Observation::Disagreement(disagreement) = &conflict.observation {
+        let names = MemberNames::of(session);
+        let trace = row.trace.as_ref();
+        for (name, value) in sides::facts(disagreement, trace, conflict.reporter, &names) {
+            fact(&name, value);
+        }
+    }
     fact(
         "examined",
         finding(&conflict.finding, &conflict.observation),
@@ -211,6 +241,9 @@ fn show(row: &ConflictRow) -> Output {
         }
         Some((Decider::Operator { key, reason, .. }, at)) => {
             fact("state", format!("{} by an operator, {at}", case.state()));
+            if let Some(ConflictDecision::Side(side)) = case.verdict() {
+                fact("chosen", format!("side {side}"));
+            }
             fact("key", key.to_string());
             fact("reason", format!("{reason:?}"));
         }
@@ -226,10 +259,10 @@ fn show(row: &ConflictRow) -> Output {
     }
 
     if !case.is_closed() {
-        let decisions = if case.is_open() {
-            "uphold|dismiss"
-        } else {
-            "release"
+        let decisions = match conflict.observation {
+            Observation::Disagreement(_) => "choose --side N",
+            _ if case.is_open() => "uphold|dismiss",
+            _ => "release",
         };
         fact(
             "next",
@@ -302,11 +335,27 @@ fn evidence(observation: &Observation) -> Vec<(&'static str, String)> {
             ]
         }
         Observation::NoAnswers { set } => vec![("set", set.to_string())],
+        Observation::Stated { event, reason } => {
+            let stated = if reason.is_empty() {
+                "no reason in the log; see the event's report on its sender's node".to_owned()
+            } else {
+                format!("{reason:?}")
+            };
+            vec![("event", event.to_string()), ("stated", stated)]
+        }
+        Observation::Outvoted { lost, votes } => vec![
+            ("lost", format!("{lost} of its last {votes} votes")),
+            ("test it", "mesh30k model check FILE --every 1d".to_owned()),
+        ],
+        Observation::Disagreement(_) => Vec::new(),
     }
 }
 
 fn finding(finding: &Finding, observation: &Observation) -> String {
     let words = match (finding, observation.receipt()) {
+        (Finding::Nothing, _) if observation.is_opinion() => {
+            "no; this is only the reporter's account"
+        }
         (Finding::Nothing, Some(_)) => "the task could not be run again",
         (Finding::Nothing, None) => "on recheck, the host returned no signed answer",
         (Finding::Admitted, _) => "reported by the agent's own host",

@@ -16,6 +16,7 @@ mod labels;
 pub(super) mod live;
 mod live_group;
 mod local_time;
+mod majority;
 pub(super) mod output_dir;
 pub(super) mod progress;
 mod provenance;
@@ -151,8 +152,11 @@ impl Delivery {
     }
 
     /// Prints output while the program runs: all labelled lines, or else the output of the only
-    /// part or of rank 0.
+    /// part or of rank 0. Compared output must wait for the vote.
     pub(super) fn stream_live(&mut self, spec: &TaskSpec) {
+        if group::is_compared(&self.task) {
+            return;
+        }
         if group::is_labelled(&self.task) {
             self.live_group = Some(LiveGroup::new(spec.options.together));
         } else if self.task.parts == 1 || spec.program.connectivity().ranks.is_some() {
@@ -185,11 +189,12 @@ impl Delivery {
         self.streams.is_discarded = true;
         while let Some(rows) = ended.next(&self.client, &mut self.task)? {
             let is_last_page = rows.len() < RESULTS_PAGE_MAX;
-            self.deliver(rows)?;
+            self.deliver_ended(rows)?;
             if is_last_page && !self.task.state.has_ended() {
                 return Ok(false);
             }
         }
+        self.deliver_rest()?;
         self.complete_files();
         self.check_saved()?;
         Ok(true)
@@ -224,6 +229,7 @@ impl Delivery {
         let task = self.task.clone();
         let result = match only {
             Some(part) => self.deliver(client.task_parts_page(&task.id, part, 1)?),
+            None if group::is_compared(&task) => self.deliver_majority(),
             // Concurrent deliveries to one directory must agree on which part wrote a path first.
             None => EndedParts::snapshot(&client, &task, |rows| self.deliver(rows)),
         };
@@ -265,7 +271,10 @@ impl Delivery {
         {
             // A group succeeds if it met its minimum, unless the node has evicted a result that it
             // had received.
-            let without_result = self.task.parts.saturating_sub(self.task.parts_done) as usize;
+            let without_result = match group.comparison {
+                Some(_) => 0,
+                None => self.task.parts.saturating_sub(self.task.parts_done) as usize,
+            };
             if group.is_met() && self.outcome.lost_parts <= without_result {
                 return Ok(0);
             }
@@ -343,7 +352,7 @@ impl Delivery {
         let has_failures = !failures.is_empty();
         messages.extend(failures);
         messages.extend(group::start(&self.task));
-        if has_failures && self.task.state == TaskState::Done {
+        if (has_failures || group::is_compared(&self.task)) && self.task.state == TaskState::Done {
             messages.extend(group::minimum(&self.task));
         }
 
@@ -390,7 +399,7 @@ impl Delivery {
         let mut ended = EndedParts::default();
         while let Some(rows) = ended.next(&self.client, &mut self.task)? {
             let is_idle = rows.is_empty();
-            self.deliver(rows)?;
+            self.deliver_ended(rows)?;
 
             if let Some(live) = &mut self.live {
                 self.streams.progress.clear();
@@ -414,7 +423,23 @@ impl Delivery {
             }
             self.streams.progress.draw(&self.task);
         }
-        Ok(())
+        self.deliver_rest()
+    }
+
+    /// Delivers parts that have just ended, unless they must wait for a vote.
+    fn deliver_ended(&mut self, rows: Vec<PartRow>) -> Result<()> {
+        if group::is_compared(&self.task) {
+            return Ok(());
+        }
+        self.deliver(rows)
+    }
+
+    /// Delivers what had to wait for the task's end.
+    fn deliver_rest(&mut self) -> Result<()> {
+        if !group::is_compared(&self.task) {
+            return Ok(());
+        }
+        self.deliver_majority()
     }
 
     fn deliver(&mut self, rows: Vec<PartRow>) -> Result<()> {

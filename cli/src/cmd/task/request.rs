@@ -111,6 +111,18 @@ struct Placement {
     /// directory for each.
     #[arg(long, conflicts_with_all = ["each", "array", "split"], help_heading = "Placement")]
     all: bool,
+    /// With --all, compare the outputs, and print only the one that two thirds of all parts agree
+    /// on.
+    ///
+    /// It compares stdout and the returned files, byte for byte. A part that fails or is offline
+    /// counts against the majority. Any difference is logged; see `mesh conflict list`.
+    #[arg(
+        long,
+        requires = "all",
+        conflicts_with = "min",
+        help_heading = "Placement"
+    )]
+    compare: bool,
     /// Start all parts at one instant, once their hosts are ready, and print the measured spread.
     #[arg(long, help_heading = "Placement")]
     together: bool,
@@ -527,6 +539,7 @@ impl Request {
             after: after::find(client, &self.after, &self.read_now())?,
             at_most_once: false,
             all: self.placement.all,
+            compare: self.placement.compare,
             together: self.placement.together || self.job.nodes.is_some(),
             minimum: self.placement.min,
             hosts: self.placement.hosts(session, client)?,

@@ -14,6 +14,7 @@ use mesh30k_arrival_core::hosted::{
 };
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AccountId, AgentId};
+use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_types::time::TimeUs;
 use tokio::sync::oneshot;
@@ -454,6 +455,13 @@ fn record(shared: &Shared, now: &Now, action: &Action, agent: AgentId, progress:
                 )
             {
                 staged.decline(agent);
+            }
+            if miss.reason == MissReason::Conflict {
+                let observation = Observation::Stated {
+                    event: event.id,
+                    reason: miss.text.clone(),
+                };
+                shared.suspect(Suspicion::new(agent, observation));
             }
             if is_unreliable(miss.reason) {
                 note_action(false);

@@ -191,6 +191,7 @@ impl Meeting {
 
         self.close_calls().await;
         let sources = self.sources(verdict);
+        self.gateway.scores().count_votes(&sources);
         summary.bill = report::total_bill(&sources);
         summary.note(COUNCIL, sources);
         Ok(summary)
@@ -332,6 +333,7 @@ impl Meeting {
     fn into_reply(self, verdict: Verdict) -> Result<Reply, OpenAiError> {
         let Verdict { outcome, winner } = verdict;
         let sources = self.sources(verdict);
+        self.gateway.scores().count_votes(&sources);
         let mut results: Vec<_> = self.calls.into_iter().map(|call| call.result).collect();
         let bill = report::total_bill(&sources);
         let errors: Vec<OpenAiError> = results

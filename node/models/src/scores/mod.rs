@@ -6,12 +6,14 @@
 //! - `book` is the stored state: this node's scores, the operators' shared ones, and the faults
 //!   that wait for a second check.
 //! - `steering` keeps calls away from a server that is worse than another one of its model.
-//! - [`schedule`] repeats checks.
+//! - `outvoted` finds the servers that councils often outvote.
+//! - [`schedule`] repeats checks, and starts one early for such a server.
 //!
 //! The questions and the replies never reach the node's API or another member. Members only fetch
 //! the scores that an operator shares.
 
 mod book;
+mod outvoted;
 pub mod schedule;
 mod steering;
 #[cfg(test)]
@@ -34,6 +36,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::book::{Publication, SHARED_BYTES_MAX, ScoreBook};
+use self::outvoted::Outvoted;
 pub(crate) use self::steering::Candidate;
 use self::steering::Steering;
 
@@ -51,6 +54,7 @@ struct Shared {
     view: watch::Sender<Arc<View>>,
     /// Why the last run of each repeated check has failed.
     failed_checks: Mutex<BTreeMap<AgentName, String>>,
+    outvoted: Mutex<Outvoted>,
 }
 
 /// The stored state, and what requests need from it.
@@ -85,6 +89,7 @@ impl Scores {
             path: Mutex::new(path),
             view: watch::Sender::new(View::of(book)),
             failed_checks: Mutex::default(),
+            outvoted: Mutex::default(),
         }))
     }
 

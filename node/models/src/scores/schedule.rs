@@ -3,8 +3,11 @@
 //!
 //! No API route writes these files, because a set can name a grading command, and a token must not
 //! allow running commands. One check runs at a time.
+//!
+//! If councils often outvote a server, the checks of its model start early. Without such a check,
+//! the node only reports the server to the conflict log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -13,6 +16,8 @@ use std::{fs, io};
 
 use mesh30k_agents::own_command::{own_command, wait_for_exit};
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_membership_core::conflict::{Observation, Suspicion};
+use mesh30k_models_core::council::Outlier;
 use mesh30k_platform::files::if_present;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_runtime::shared_tick;
@@ -23,6 +28,9 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::Scores;
+use super::outvoted::Alarm;
+use crate::Gateway;
+use crate::calls::Models;
 
 /// The directory with one folder for each saved set, in the node's data directory.
 pub const CHECKS_DIR: &str = "checks";
@@ -33,6 +41,9 @@ pub const SCHEDULE_FILE: &str = "schedule.json";
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long after the node's start an overdue check waits for the hosts of the models.
 const GRACE_MS: u64 = 120_000;
+/// Minimum time between two early runs of one check. It bounds what strangers' servers can make the
+/// node pay.
+const EARLY_GAP_MS: u64 = 3_600_000;
 
 /// When and how the node repeats a check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,21 +58,29 @@ type Schedules = BTreeMap<AgentName, Result<Schedule, FileError>>;
 
 struct Scheduler {
     scores: Scores,
+    models: Models,
     folder: PathBuf,
     api: SocketAddr,
     started: TimeMs,
     /// When the last run of each scheduled set has ended.
     ended: BTreeMap<AgentName, TimeMs>,
+    /// The sets that must run early.
+    hurried: BTreeSet<AgentName>,
+    /// The earliest time of each set's next early run.
+    may_hurry: BTreeMap<AgentName, TimeMs>,
 }
 
 /// Repeats the scheduled checks in `data_dir` until `stop` is cancelled. `api` is the node's own.
-pub fn start(scores: Scores, data_dir: &Path, api: SocketAddr, stop: &CancellationToken) {
+pub fn start(gateway: &Gateway, data_dir: &Path, api: SocketAddr, stop: &CancellationToken) {
     let scheduler = Scheduler {
-        scores,
+        scores: gateway.scores().clone(),
+        models: gateway.models().clone(),
         folder: data_dir.join(CHECKS_DIR),
         api,
         started: now(),
         ended: BTreeMap::new(),
+        hurried: BTreeSet::new(),
+        may_hurry: BTreeMap::new(),
     };
     spawn_restarted(
         "model-checks",
@@ -104,11 +123,19 @@ impl Scheduler {
             .lock()
             .retain(|set, _| schedules.contains_key(set));
 
+        for alarm in self.scores.take_alarms() {
+            self.on_outvoted(&alarm, &schedules);
+        }
+        self.hurried.retain(|set| schedules.contains_key(set));
+
         let mut upcoming = Vec::new();
         for (set, schedule) in schedules {
             match schedule {
                 Ok(schedule) => {
-                    let due = schedule.due(self.last_ended(set), self.started);
+                    let mut due = schedule.due(self.last_ended(set), self.started);
+                    if self.hurried.contains(&set) {
+                        due = due.min(self.may_hurry.get(&set).copied().unwrap_or_default());
+                    }
                     upcoming.push((due, set, schedule));
                 }
                 Err(error) => self.set_failure(set, Some(error.to_string())),
@@ -119,13 +146,42 @@ impl Scheduler {
             return;
         };
 
-        tracing::debug!(%set, "starting a repeated check");
+        let is_early = self.hurried.remove(&set);
+        if is_early {
+            self.may_hurry.insert(set, now().plus_ms(EARLY_GAP_MS));
+        }
+        tracing::debug!(%set, is_early, "starting a repeated check");
         let failure = match Box::pin(self.check(set, &schedule)).await {
             Ok(failure) => failure,
             Err(error) => Some(format!("its process failed: {error}")),
         };
         self.set_failure(set, failure);
         self.ended.insert(set, now());
+    }
+
+    /// Hurries the repeated checks of a server's model, or else logs the server.
+    fn on_outvoted(&mut self, alarm: &Alarm, schedules: &Schedules) {
+        let view = self.scores.view();
+        let scores = view.book.own.iter().map(|row| &row.score);
+        let sets: BTreeSet<AgentName> = scores
+            .filter(|score| alarm.is_about(&score.model))
+            .map(|score| score.set)
+            .filter(|set| matches!(schedules.get(set), Some(Ok(_))))
+            .collect();
+
+        let Outlier { agent, lost, votes } = alarm.outlier;
+        tracing::debug!(%agent, lost, votes, checks = sets.len(), "acting on an outvoted server");
+        if sets.is_empty() {
+            let observation = Observation::Outvoted { lost, votes };
+            self.models.suspect(Suspicion::new(agent, observation));
+        }
+
+        // A check asks councils too. One that has ended since the alarm need not run again.
+        for set in sets {
+            if self.last_ended(set) < alarm.at {
+                self.hurried.insert(set);
+            }
+        }
     }
 
     /// Returns when the set's last scheduled run ended. Before the first run, it remembers the time

@@ -84,7 +84,7 @@ impl ConflictHandle {
                 Ok((matching, cases)) => {
                     list.matching = list.matching.saturating_add(matching);
                     list.conflicts
-                        .extend(cases.into_iter().map(|case| ConflictRow { sector, case }));
+                        .extend(cases.into_iter().map(|case| ConflictRow::new(sector, case)));
                     list.conflicts.sort_by_key(|row| row.case.rank());
                     list.conflicts.truncate(filter.limit.into());
                 }

@@ -184,6 +184,9 @@ impl LogWriter<'_> {
             _ if worst.observation.priority() == URGENT => {
                 journal.warn(ChangeKind::Conflict, subject, "urgent", reason)
             }
+            Some((_, Rule::Opinion)) => {
+                journal.info(ChangeKind::Conflict, subject, "logged", reason)
+            }
             Some(_) => journal.info(ChangeKind::Conflict, subject, "upheld", reason),
             None => journal.info(ChangeKind::Conflict, subject, "open", reason),
         }

@@ -14,7 +14,7 @@
 //!
 //! The coordinator accepts a challenge answer only with the host's signature. A missing answer is
 //! not a conflict. Re-execution is rate limited per reporter. The only reports that it trusts are
-//! an operator's checks of a model.
+//! an operator's checks of a model. It logs an opinion unchecked, because that has no effect.
 
 mod handle;
 mod handover;

@@ -22,7 +22,10 @@ impl ConflictHandle {
         };
 
         let mut sectors: BTreeMap<SectorId, Vec<Suspicion>> = BTreeMap::new();
-        for suspicion in self.arrival.take_suspicions(kind, host_of) {
+        for mut suspicion in self.arrival.take_suspicions(kind, host_of) {
+            if !self.ledger.genesis().kind().is_membership_closed() {
+                suspicion.observation.redact();
+            }
             match self.sector_of(suspicion.agent) {
                 Ok(sector) => sectors.entry(sector).or_default().push(suspicion),
                 Err(_) => self.count_drop("conflict-unfounded"),

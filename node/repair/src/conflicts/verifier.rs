@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
+use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId};
 use mesh30k_membership_core::conflict::{
-    Conflict, ContextPoll, Finding, Observation, SignedChallengeResponse, Suspicion, Work,
+    Conflict, ContextPoll, Finding, OPINIONS_VERSION, Observation, SignedChallengeResponse,
+    Suspicion, Work,
 };
 use mesh30k_runtime::clock::monotonic_us;
 
@@ -62,7 +64,10 @@ impl ConflictHandle {
         } in suspicions
         {
             let finding = match (&observation, answers.get(&agent).copied(), work) {
-                (Observation::Failure { .. }, ..) => Finding::Admitted,
+                (Observation::Failure { .. } | Observation::Stated { .. }, ..) => Finding::Admitted,
+                (Observation::Disagreement(_) | Observation::Outvoted { .. }, ..) => {
+                    Finding::Nothing
+                }
                 (Observation::WorseScore { .. } | Observation::NoAnswers { .. }, ..) => {
                     Finding::ByOperator
                 }
@@ -118,6 +123,12 @@ impl ConflictHandle {
                     && *expected == self.arrival.context_hash(transport.context())
             }
             Observation::Failure { .. } => reporter == agent.node,
+            Observation::Stated { .. } => self.logs_opinions() && reporter == agent.node,
+            Observation::Disagreement(disagreement) => {
+                let mut members = disagreement.dissenters_first();
+                self.logs_opinions() && members.any(|member| member.host == agent.node)
+            }
+            Observation::Outvoted { .. } => self.logs_opinions(),
             Observation::WorseScore { .. } | Observation::NoAnswers { .. } => {
                 self.is_operator(reporter) == Ok(true)
             }
@@ -125,6 +136,13 @@ impl ConflictHandle {
                 .host_key(agent.node)
                 .is_some_and(|key| receipt.is_signed_by_host(&key, transport.context())),
         }
+    }
+
+    /// Returns whether every voter can decode an opinion. One that cannot would refuse the entry,
+    /// and stop following its sector.
+    fn logs_opinions(&self) -> bool {
+        let protocol = self.ledger.read(query::protocol);
+        protocol.is_ok_and(|protocol| protocol.version >= OPINIONS_VERSION)
     }
 
     /// Challenges `agents` and returns the answers with a valid host signature, at most

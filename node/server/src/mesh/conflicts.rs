@@ -1,8 +1,8 @@
 //! Routes to list, show and resolve conflicts, to read the conflict log, and to inject faults on
 //! local test networks.
 
-use axum::Json;
 use axum::extract::State;
+use axum::{Extension, Json};
 use mesh30k_api::conflicts::{
     ConflictChain, ConflictList, ConflictLogParams, ConflictParams, ConflictRow,
 };
@@ -11,9 +11,10 @@ use mesh30k_api::routes;
 use mesh30k_api::transactions::HexBody;
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::period_of;
-use mesh30k_membership_core::conflict::{ConflictId, ResolveCommand, Suspicion};
+use mesh30k_ledger::types::{SectorId, period_of};
+use mesh30k_membership_core::conflict::{Case, ConflictId, Observation, ResolveCommand, Suspicion};
 use mesh30k_repair::conflicts::{CaseFilter, ConflictError, PAGE_MAX};
+use mesh30k_types::caller::Caller;
 use mesh30k_types::command::{MAX_SIGNED_COMMAND_BYTES, SignedCommand};
 
 use super::harness::disabled;
@@ -59,19 +60,19 @@ async fn list(
 
 async fn show(
     State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
 ) -> Result<Json<ConflictRow>, ApiError> {
     let id = id
         .parse::<ConflictId>()
         .map_err(|error| ApiError::bad_request(error.to_string()))?;
-    Ok(Json(ConflictRow {
-        sector: id.sector,
-        case: state.member()?.conflicts.show(id).await?,
-    }))
+    let case = state.member()?.conflicts.show(id).await?;
+    with_trace(&state, caller, id.sector, case).await.map(Json)
 }
 
 async fn resolve(
     State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
     Body(body): Body<HexBody>,
 ) -> Result<Json<ConflictRow>, ApiError> {
     let signed: SignedCommand<ResolveCommand> =
@@ -82,10 +83,33 @@ async fn resolve(
             ))
         })?;
     let sector = signed.order.conflict.sector;
-    Ok(Json(ConflictRow {
-        sector,
-        case: state.member()?.conflicts.resolve(signed).await?,
-    }))
+    let case = state.member()?.conflicts.resolve(signed).await?;
+    with_trace(&state, caller, sector, case).await.map(Json)
+}
+
+/// Adds the input and the outputs of a disagreement, if its task is on this node and `caller` may
+/// read it.
+async fn with_trace(
+    state: &ApiState,
+    caller: Caller,
+    sector: SectorId,
+    case: Case,
+) -> Result<ConflictRow, ApiError> {
+    let member = state.member()?;
+    let mut row = ConflictRow::new(sector, case);
+    let conflict = &row.case.conflict;
+
+    if let Observation::Disagreement(disagreement) = &conflict.observation
+        && conflict.reporter == member.mesh.me()
+        && let Ok(task) = member
+            .tasks
+            .history(caller)
+            .task(&disagreement.task.to_string())
+    {
+        let trace = task.trace(disagreement).await;
+        row.trace = Some(trace.map_err(|error| ApiError::internal(&error))?);
+    }
+    Ok(row)
 }
 
 async fn chain(

@@ -146,12 +146,13 @@ pub fn is_needed(record: &TaskRecord, now: TimeMs) -> bool {
     !record.is_settled() || is_recent(record, now) && has_files()
 }
 
-/// Returns whether a task has failed so recently that its user may retry it. `now` is the
-/// wall-clock time.
+/// Returns whether a task has failed so recently that its user may retry it. Differing outputs
+/// count as a failure, because an operator may have to choose one. `now` is the wall-clock time.
 pub fn is_recent_failure(record: &TaskRecord, now: TimeMs) -> bool {
     let has_failed =
         record.state() == TaskState::Failed || record.parts_failed() > 0 || record.is_blocked();
-    (has_failed || record.checkpoints().next().is_some()) && is_recent(record, now)
+    (has_failed || record.has_disagreement() || record.checkpoints().next().is_some())
+        && is_recent(record, now)
 }
 
 fn is_recent(record: &TaskRecord, now: TimeMs) -> bool {

@@ -193,6 +193,10 @@ pub struct TaskOptions {
     /// Runs the task's only part once on every allowed node or matching agent. The node makes one
     /// part for each.
     pub all: bool,
+    /// With `all`: compares the parts' stdout and files. The task succeeds if two thirds of all
+    /// parts agree, and any difference is reported to the conflict log.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub compare: bool,
     /// Starts the parts at one instant, once their hosts are ready.
     pub together: bool,
     /// With `all` or `together`: how many parts must be ready, and must succeed. The default is all
@@ -334,6 +338,8 @@ pub enum SpecError {
     Minimum { minimum: u32, parts: usize },
     #[error("--min applies only to --all and --together")]
     MinimumWithoutGroup,
+    #[error("--compare needs --all, and its minimum is always two thirds, so it takes no --min")]
+    Comparison,
     #[error("with --all or --together, no part runs twice; remove {0}")]
     GroupOption(&'static str),
     #[error(
@@ -428,10 +434,11 @@ impl TaskSpec {
 
     /// Returns how many parts must succeed.
     pub fn minimum(&self) -> u32 {
-        self.options
-            .minimum
-            .unwrap_or(Minimum::ALL)
-            .of(u32::try_from(self.parts.len()).unwrap_or(u32::MAX))
+        let parts = u32::try_from(self.parts.len()).unwrap_or(u32::MAX);
+        if self.options.compare {
+            return parts.saturating_mul(2).div_ceil(3);
+        }
+        self.options.minimum.unwrap_or(Minimum::ALL).of(parts)
     }
 
     /// Checks the size of a group whose parts are known.
@@ -453,6 +460,9 @@ impl TaskSpec {
 
     fn check_group(&self) -> Result<(), SpecError> {
         let options = &self.options;
+        if options.compare && (!options.all || options.minimum.is_some()) {
+            return Err(SpecError::Comparison);
+        }
         if !options.is_group() {
             return match options.minimum {
                 Some(_) => Err(SpecError::MinimumWithoutGroup),

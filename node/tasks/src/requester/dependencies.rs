@@ -299,8 +299,7 @@ impl Dependency {
         let mut omitted = BTreeMap::<Omission, PathSample>::new();
         let outputs: Vec<_> = task
             .record()
-            .results()
-            .filter(|(_, it)| it.exit.code() == 0)
+            .accepted_results()
             .map(|(part, it)| (part, it.output))
             .collect();
         for (part, output) in outputs {

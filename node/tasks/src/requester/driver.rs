@@ -72,6 +72,7 @@ pub(super) async fn drive(shared: SharedTask, mut admission: Admission, turn: Op
     let submission = shared.task.submission();
     let mut driver_loop = DriverLoop::new(&shared, &submission, secrets, turn);
     driver_loop.run_parts().await;
+    shared.report_disagreement();
 
     // Paying may take long, so release the inputs first.
     keep_files(&shared).await;
@@ -81,7 +82,7 @@ pub(super) async fn drive(shared: SharedTask, mut admission: Admission, turn: Op
     shared.settle().await;
 }
 
-/// Protects the files that a retry or a dependent task will need.
+/// Protects the files that a retry, a conflict or a dependent task will need.
 async fn keep_files(shared: &SharedTask) {
     if is_recent_failure(&shared.task.record(), now()) {
         let SharedTask { context, task } = shared.clone();

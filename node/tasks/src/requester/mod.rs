@@ -10,6 +10,7 @@
 
 mod backlog;
 mod cancellation;
+mod comparison;
 mod context;
 mod dependencies;
 mod driver;

@@ -98,6 +98,7 @@ fn report_says_what_each_faulty_program_did() {
     stopped.signal(Signal::CONT);
 
     faults_are_named(&report);
+    stated_conflicts_are_logged(&ana);
     arrival_sli_counts_the_misses(&ana, &report);
     absent_agents_confirm_nothing(&ana, &mut witness);
     let actions = witness.calls("act");
@@ -119,6 +120,25 @@ fn report_says_what_each_faulty_program_did() {
     assert!(
         killed_ppm < RELIABILITY_PRIOR_PPM && lamp_ppm > RELIABILITY_PRIOR_PPM,
         "{killed_ppm}, {lamp_ppm}"
+    );
+}
+
+/// The log has the two conflicts, but no refusal or failure, and quarantines nobody.
+fn stated_conflicts_are_logged(ana: &Member) {
+    wait_until("both conflicts are logged", OUTCOME_TIMEOUT, || {
+        let json = ok(ana, "mesh30k mesh conflict list --all --json");
+        let list: Value = serde_json::from_str(&json).unwrap();
+        let rows = list["conflicts"].as_array().unwrap().iter();
+        let mut reasons: Vec<_> = rows
+            .map(|row| row["case"]["conflict"]["observation"]["stated"]["reason"].as_str())
+            .collect();
+        reasons.sort_unstable();
+        let is_complete = reasons == [Some("door open"), Some("in use")];
+        is_complete.then_some(()).ok_or(json)
+    });
+    assert_eq!(
+        ok(ana, "mesh30k mesh conflict list"),
+        "no open conflicts and no agents in quarantine"
     );
 }
 

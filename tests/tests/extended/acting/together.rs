@@ -5,12 +5,14 @@ use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{Lab, exits, ok, read, start};
 use serde_json::Value;
 
-use super::CLOCK_ERROR_US;
+use super::{CLOCK_ERROR_US, comparison};
 
 #[test]
 fn every_member_runs_once_or_is_named() {
     let mut lab = Lab::start();
     labels_outputs_and_failures(&lab);
+    comparison::majority_of_agents_wins_and_an_operator_settles(&lab);
+    comparison::native_jobs_need_two_thirds_of_all_members(&lab);
     lines_are_live(lab.ana());
     reported_starts_match_the_programs(lab.ana());
     exits(

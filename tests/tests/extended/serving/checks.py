@@ -75,6 +75,31 @@ def wrong_server_is_quarantined_without_a_command_and_returns_when_it_passes():
     eventually("the scores are withdrawn", lambda: scores(ben, "lab"), [])
 
 
+def outvoted_server_is_checked_early_or_else_logged():
+    servers = {name: Replay(name, billions) for name, billions in [("small", 1), ("odd", 1), ("stray", 1), ("large", 8)]}
+    for name, server in servers.items():
+        server.follow(RIGHT)
+        ben.attach(lab, server.url, name, "--slots", 4)
+    ana.wait_for(*servers)
+    write(ana, "odd.jsonl", [{"question": f"How many are in box {number}?", "answer": 7} for number in range(QUESTIONS)])
+    ana.run("model", "check", "odd.jsonl", "--model", "odd", "--every", "1d")
+    same(scores(ana, "odd"), [QUESTIONS])
+
+    write(ana, "votes.jsonl", [f"Vote {number}" for number in range(10)])
+    for name in ("odd", "stray"):
+        servers[name].follow(WRONG)
+        ana.run("ask", "--model", f"council:small,{name},large", "--input", "votes.jsonl")
+    eventually("the check has run a day early", lambda: scores(ana, "odd"), [0])
+
+    def outvoted():
+        rows = json.loads(ben.get("/v1/conflicts?all=true"))["conflicts"]
+        observations = [row["case"]["conflict"]["observation"] for row in rows]
+        return [observation["outvoted"] for observation in observations if "outvoted" in observation]
+
+    eventually("only the server without a check is logged", outvoted, [{"lost": 10, "votes": 10}])
+    same(quarantines(), [])
+
+
 with Lab() as lab:
     ana, ben, cyd = (lab.add(name) for name in ("ana", "ben", "cyd"))
     sound, faulty = Replay("twin", 8), Replay("twin", 8)
@@ -83,4 +108,8 @@ with Lab() as lab:
     ana.run("agent", "pool", "twin@ben,cyd")
     for member in lab.members:
         eventually(f"{member.name} knows both servers", lambda: len(member.offers("twin")), 2)
-    check(failed_grader_loses_no_reply, wrong_server_is_quarantined_without_a_command_and_returns_when_it_passes)
+    check(
+        failed_grader_loses_no_reply,
+        wrong_server_is_quarantined_without_a_command_and_returns_when_it_passes,
+        outvoted_server_is_checked_early_or_else_logged,
+    )

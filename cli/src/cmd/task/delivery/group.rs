@@ -6,19 +6,25 @@ use mesh30k_terminal::{count, millis};
 
 use crate::units;
 
-/// Returns whether each part is named after the member or agent that runs it.
+/// Returns whether the output of each part is labelled with the member or agent that runs it.
 pub(super) fn is_labelled(task: &TaskStatus) -> bool {
-    task.group.is_some_and(|group| group.all)
+    task.group.is_some_and(|group| group.all) && !is_compared(task)
+}
+
+/// Returns whether the task's result is the output of its majority.
+pub(super) fn is_compared(task: &TaskStatus) -> bool {
+    task.group.is_some_and(|group| group.comparison.is_some())
 }
 
 /// Compares a group's successes with its minimum.
 pub(crate) fn minimum(task: &TaskStatus) -> Option<String> {
     let group = task.group?;
     let parts = count(task.parts as usize, "part");
-    Some(format!(
-        "{} of {parts} succeeded; the minimum is {}",
-        group.succeeded, group.minimum
-    ))
+    let achieved = match group.comparison {
+        Some(comparison) => format!("{} of {parts} agreed", comparison.agreeing),
+        None => format!("{} of {parts} succeeded", group.succeeded),
+    };
+    Some(format!("{achieved}; the minimum is {}", group.minimum))
 }
 
 /// States a gang's start time, and what its hosts have measured.

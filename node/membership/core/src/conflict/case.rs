@@ -10,7 +10,7 @@ use mesh30k_types::command::{OperatorCommand, SignedCommand};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Conflict, ConflictId, Rule};
+use super::{Conflict, ConflictId, Observation, Rule};
 
 /// Maximum length of an operator's reason, in bytes.
 pub const MAX_REASON_BYTES: usize = 200;
@@ -58,6 +58,8 @@ pub enum ConflictDecision {
     Dismissed,
     /// The accusation was confirmed, and the quarantine has been lifted.
     Released,
+    /// This side of a disagreement is right. Sides are counted from 1.
+    Side(u8),
 }
 
 /// A decision on a conflict, including when it was made and by which rule or operator.
@@ -123,6 +125,10 @@ pub enum ResolveError {
     Upheld,
     #[error("the reason is {0} bytes long; it must be 1 to {MAX_REASON_BYTES} bytes")]
     Reason(usize),
+    #[error("only a conflict of differing outputs has sides; uphold or dismiss this one")]
+    NoSides,
+    #[error("choose a side from 1 to {0} with `choose --side N`, or dismiss the conflict")]
+    ChooseSide(usize),
 }
 
 impl OperatorCommand for ResolveCommand {
@@ -198,7 +204,9 @@ impl Case {
         match self.verdict() {
             None => "open",
             Some(ConflictDecision::Upheld) if self.quarantines() => "quarantined",
+            Some(ConflictDecision::Upheld) if self.conflict.observation.is_opinion() => "logged",
             Some(ConflictDecision::Upheld) => "upheld",
+            Some(ConflictDecision::Side(_)) => "settled",
             Some(ConflictDecision::Dismissed) => "dismissed",
             Some(ConflictDecision::Released) => "released",
         }
@@ -231,8 +239,20 @@ impl Case {
         {
             return Err(ResolveError::Reason(reason.len()));
         }
+        if self.is_closed() {
+            return Err(ResolveError::Closed);
+        }
+
+        if let Observation::Disagreement(disagreement) = &self.conflict.observation {
+            let sides = disagreement.sides.len();
+            return match resolution.decision {
+                ConflictDecision::Dismissed => Ok(()),
+                ConflictDecision::Side(side) if (1..=sides).contains(&side.into()) => Ok(()),
+                _ => Err(ResolveError::ChooseSide(sides)),
+            };
+        }
         match resolution.decision {
-            _ if self.is_closed() => Err(ResolveError::Closed),
+            ConflictDecision::Side(_) => Err(ResolveError::NoSides),
             ConflictDecision::Released if self.is_open() => Err(ResolveError::NotHeld),
             ConflictDecision::Upheld if !self.is_open() => Err(ResolveError::Upheld),
             _ => Ok(()),

@@ -8,13 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesh30k_arrival_core::event::ConflictKind;
 use mesh30k_ledger::types::{AgentId, NodeId, PERIOD_MS, TimeMs};
 
+use super::observation::Topic;
 use super::{Conflict, ConflictDecision, ConflictLog, MAX_OPEN};
 
 /// Maximum number of unproven conflicts per reporter. A conflict counts while it is open or less
-/// than a day old. Each automatic outcome (upheld, dismissed or undecided) has a separate budget.
+/// than a day old. Each automatic outcome (upheld, dismissed or undecided) has a separate budget,
+/// and so do opinions.
 pub const REPORTER_BUDGET: u32 = 32;
 /// Maximum number of unproven conflicts per sector and day. Each automatic outcome (upheld,
-/// dismissed or undecided) has a separate budget.
+/// dismissed or undecided) has a separate budget, and so do opinions.
 pub const SECTOR_BUDGET: u32 = 1_024;
 /// Maximum number of times per day that an agent can leave quarantine by reloading its context.
 /// Without a limit, a host could fill the log by discarding its context deliberately.
@@ -26,11 +28,17 @@ const MAX_RELAPSES: u32 = 1_024;
 /// proven misbehaviour.
 const REPEAT_MS: u64 = 3_600_000;
 
-/// The decision of the automatic rules, or `None` if an operator must review the conflict.
+/// The conflicts that share their budgets.
 ///
-/// Each ruling has its own budgets. Otherwise false reports or deliberately failed tasks could use
-/// up the budget for conflicts that need review.
-type Ruling = Option<ConflictDecision>;
+/// Each class has its own. Otherwise false reports, deliberately failed tasks or opinions could use
+/// up the budget for evidence that needs review.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Class {
+    /// The decision of the automatic rules, or `None` if an operator must review the conflict.
+    ruling: Option<ConflictDecision>,
+    is_opinion: bool,
+}
+
 /// A receipt is identified by its host's signature.
 type ReceiptId = [u8; 64];
 
@@ -46,20 +54,29 @@ pub enum IntakeRefusal {
 /// A summary of the conflict log at one instant, used to decide which new conflicts to admit.
 #[derive(Debug, Default)]
 pub struct Intake {
-    /// Agents that are in quarantine, with the kind of conflict that caused it.
-    quarantined: BTreeSet<(AgentId, ConflictKind)>,
-    recent: BTreeSet<(AgentId, ConflictKind, Ruling)>,
+    /// Agents that are in quarantine, with the topic of the conflict that caused it.
+    quarantined: BTreeSet<(AgentId, Topic)>,
+    recent: BTreeSet<(AgentId, Topic, Class)>,
     /// Receipts that have already been disputed. Receipts are public, so without this set any node
     /// could dispute a receipt again after an operator closed the case.
-    disputed: BTreeSet<(ReceiptId, ConflictKind)>,
+    disputed: BTreeSet<(ReceiptId, Topic)>,
     /// Receipts that have caused a quarantine. The same receipt cannot quarantine the agent again
     /// after its release.
     spent: BTreeSet<ReceiptId>,
-    by_reporter: BTreeMap<(NodeId, Ruling), u32>,
-    today: BTreeMap<Ruling, u32>,
+    by_reporter: BTreeMap<(NodeId, Class), u32>,
+    today: BTreeMap<Class, u32>,
     wrong_contexts: BTreeMap<AgentId, u32>,
     relapses: u32,
     open: u32,
+}
+
+impl Class {
+    fn of(conflict: &Conflict) -> Self {
+        Self {
+            ruling: conflict.ruling().map(|(verdict, _)| verdict),
+            is_opinion: conflict.observation.is_opinion(),
+        }
+    }
 }
 
 impl Intake {
@@ -83,38 +100,44 @@ impl Intake {
     /// Returns an [`IntakeRefusal`] if the conflict is a duplicate or exceeds a budget.
     pub fn admit(&mut self, conflict: &Conflict) -> Result<(), IntakeRefusal> {
         let agent = conflict.agent;
-        let kind = conflict.observation.kind();
+        let topic = conflict.observation.topic();
         let receipt = receipt_id(conflict);
-        let ruling = conflict.ruling().map(|(verdict, _)| verdict);
+        let class = Class::of(conflict);
 
-        if self.quarantined.contains(&(agent, kind))
+        if self.quarantined.contains(&(agent, topic))
             || receipt.is_some_and(|id| self.spent.contains(&id))
         {
             return Err(IntakeRefusal::Known);
         }
         if !conflict.convicts() {
-            if self.recent.contains(&(agent, kind, ruling))
-                || receipt.is_some_and(|id| self.disputed.contains(&(id, kind)))
+            if self.recent.contains(&(agent, topic, class))
+                || receipt.is_some_and(|id| self.disputed.contains(&(id, topic)))
             {
                 return Err(IntakeRefusal::Known);
             }
-            if self.is_over_budget(conflict.reporter, ruling) {
+            if self.is_over_budget(conflict.reporter, class) {
                 return Err(IntakeRefusal::OverBudget);
             }
         }
 
-        self.record(conflict, 0, ruling);
+        self.record(conflict, 0, class.ruling);
         Ok(())
     }
 
-    fn is_over_budget(&self, reporter: NodeId, ruling: Ruling) -> bool {
-        let by_reporter = self.by_reporter.get(&(reporter, ruling));
+    fn is_over_budget(&self, reporter: NodeId, class: Class) -> bool {
+        let by_reporter = self.by_reporter.get(&(reporter, class));
+        let open_max = if class.is_opinion {
+            MAX_OPEN / 2
+        } else {
+            MAX_OPEN
+        };
+
         by_reporter.is_some_and(|count| *count >= REPORTER_BUDGET)
             || self
                 .today
-                .get(&ruling)
+                .get(&class)
                 .is_some_and(|count| *count >= SECTOR_BUDGET)
-            || (ruling.is_none() && self.open >= MAX_OPEN)
+            || (class.ruling.is_none() && self.open >= open_max)
     }
 
     /// Returns `true` if a context reload may lift this agent's quarantine.
@@ -135,9 +158,9 @@ impl Intake {
         let count =
             |counter: &mut u32, counts: bool| *counter = counter.saturating_add(u32::from(counts));
         let agent = conflict.agent;
-        let kind = conflict.observation.kind();
+        let topic = conflict.observation.topic();
         let receipt = receipt_id(conflict);
-        let ruling = conflict.ruling().map(|(verdict, _)| verdict);
+        let class = Class::of(conflict);
         let convicts = conflict.convicts();
         let is_open = verdict.is_none();
         let is_of_today = age_ms < PERIOD_MS;
@@ -145,12 +168,12 @@ impl Intake {
             verdict == Some(ConflictDecision::Upheld) && conflict.observation.warrants_quarantine();
 
         if quarantines {
-            self.quarantined.insert((agent, kind));
+            self.quarantined.insert((agent, topic));
         }
         if is_open || age_ms < REPEAT_MS {
-            self.recent.insert((agent, kind, ruling));
+            self.recent.insert((agent, topic, class));
         }
-        self.disputed.extend(receipt.map(|id| (id, kind)));
+        self.disputed.extend(receipt.map(|id| (id, topic)));
         if convicts || quarantines || verdict == Some(ConflictDecision::Released) {
             self.spent.extend(receipt);
         }
@@ -159,12 +182,12 @@ impl Intake {
         if !convicts {
             count(
                 self.by_reporter
-                    .entry((conflict.reporter, ruling))
+                    .entry((conflict.reporter, class))
                     .or_default(),
                 is_open || is_of_today,
             );
-            count(self.today.entry(ruling).or_default(), is_of_today);
-        } else if kind == ConflictKind::ContextDivergence && is_of_today {
+            count(self.today.entry(class).or_default(), is_of_today);
+        } else if topic == Topic::Evidence(ConflictKind::ContextDivergence) && is_of_today {
             let times = self.wrong_contexts.entry(agent).or_default();
             count(&mut self.relapses, *times > 0);
             count(times, true);

@@ -141,7 +141,7 @@ impl Quarantine {
 
 impl ConflictLog {
     /// Appends conflicts committed at Raft log `position`, and applies the automatic rules to each.
-    /// Skips a conflict if it is a duplicate, is too large, or the log is full.
+    /// Skips a conflict if it is a duplicate, is malformed, or the log is full.
     pub fn append(&mut self, position: FencingToken, conflicts: Vec<Conflict>) {
         let mut unclosed = self.cases().filter(|case| !case.is_closed()).count();
         for conflict in conflicts {
@@ -269,13 +269,13 @@ impl ConflictLog {
         self.last().saturating_sub(RECORDS_KEPT)
     }
 
-    /// Adds a new case and counts it in `unclosed`, unless it is a duplicate, is too large, or the
+    /// Adds a new case and counts it in `unclosed`, unless it is a duplicate, is malformed, or the
     /// log is full.
     fn add_case(&mut self, case: Case, unclosed: &mut usize) {
         let hash = Hash::of(&encode(&case.conflict));
         let is_full = *unclosed >= MAX_UNCLOSED || case.is_open() && self.counts.open >= MAX_OPEN;
         if self.by_hash.contains_key(&hash)
-            || case.conflict.observation.is_too_large()
+            || case.conflict.observation.is_malformed()
             || is_full && !case.is_closed()
         {
             return;

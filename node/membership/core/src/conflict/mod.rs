@@ -15,10 +15,14 @@
 //! An automatic rule quarantines an agent only on evidence signed by the agent's own host, or on
 //! an operator's check of a model. Log records are hash-chained and never edited, and a closed case
 //! never reopens.
+//!
+//! An [opinion](Observation::is_opinion), such as a [`Disagreement`] between programs, is logged
+//! too. Nobody can verify it, so it never quarantines, and it has rate limits of its own.
 
 mod case;
 mod challenge;
 mod context_poll;
+mod disagreement;
 mod handover_tally;
 mod id;
 mod intake;
@@ -35,6 +39,7 @@ pub use case::{
 };
 pub use challenge::{ChallengeResponse, SignedChallengeResponse};
 pub use context_poll::ContextPoll;
+pub use disagreement::{Disagreement, SIDES_MAX, Side, SideMember};
 pub use handover_tally::HandoverTally;
 pub use id::{ConflictId, ConflictIdError};
 pub use intake::{Intake, IntakeRefusal, MAX_RELOADS, REPORTER_BUDGET, SECTOR_BUDGET};
@@ -43,6 +48,6 @@ pub use log::{
     verify_chain,
 };
 pub use log_copy::LogCopy;
-pub use observation::{MAX_STORED_ANSWER_BYTES, Observation, URGENT};
+pub use observation::{MAX_STORED_ANSWER_BYTES, OPINIONS_VERSION, Observation, URGENT};
 pub use outbox::{Outbox, ReportKind, Suspicion, Work};
 pub use rules::{Conflict, Finding, Rule};

@@ -3,12 +3,14 @@
 use std::fmt;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_arrival_core::event::{ConflictKind, EventId};
+use mesh30k_arrival_core::event::{ConflictKind, EventId, MAX_MISS_TEXT_BYTES};
 use mesh30k_ledger::features::escrow::TaskReceipt;
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, is_unprintable};
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use super::Disagreement;
 
 /// Maximum number of bytes stored of a wrong answer.
 pub const MAX_STORED_ANSWER_BYTES: usize = 96;
@@ -16,6 +18,8 @@ pub const MAX_STORED_ANSWER_BYTES: usize = 96;
 const NAMED_QUESTIONS_MAX: usize = 100;
 /// The highest priority. The operator is notified immediately.
 pub const URGENT: u8 = 4;
+/// The first protocol version of the ledger at which every voter can decode an opinion.
+pub const OPINIONS_VERSION: u64 = 3;
 
 /// Contradictory data observed by a node, stored only as evidence. An observation never refers to
 /// another conflict or decision, so conflicts cannot nest.
@@ -64,6 +68,28 @@ pub enum Observation {
     },
     /// In two checks by an operator, a model's server failed the questions without any reply.
     NoAnswers { set: AgentName },
+    /// The agent's program has answered an event with a conflict.
+    Stated {
+        event: EventId,
+        /// The program's own words: one line of at most 120 bytes. Empty on a public network.
+        reason: String,
+    },
+    /// Programs gave different outputs for the same input.
+    Disagreement(Box<Disagreement>),
+    /// A model's server has lost many of its last votes in the reporter's councils.
+    Outvoted { lost: u8, votes: u8 },
+}
+
+/// What an observation is about. Two reports of one agent and one topic are duplicates.
+///
+/// Opinions have their own topics, so that one never hides evidence against the same agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topic {
+    Evidence(ConflictKind),
+    /// The hash of a stated reason.
+    Reason(Hash),
+    Task(Hash),
+    Councils,
 }
 
 impl Observation {
@@ -89,7 +115,11 @@ impl Observation {
 
     pub const fn kind(&self) -> ConflictKind {
         match self {
-            Self::Digest { .. } | Self::Repeat { .. } => ConflictKind::DataContradiction,
+            Self::Digest { .. }
+            | Self::Repeat { .. }
+            | Self::Stated { .. }
+            | Self::Disagreement(_)
+            | Self::Outvoted { .. } => ConflictKind::DataContradiction,
             Self::Context { .. } => ConflictKind::ContextDivergence,
             Self::Output { .. } => ConflictKind::HashMismatch,
             Self::Failure { .. } | Self::WorseScore { .. } | Self::NoAnswers { .. } => {
@@ -98,10 +128,39 @@ impl Observation {
         }
     }
 
+    /// Returns whether the observation only says that programs or models disagree, and not that
+    /// one of them is wrong.
+    pub const fn is_opinion(&self) -> bool {
+        matches!(
+            self,
+            Self::Stated { .. } | Self::Disagreement(_) | Self::Outvoted { .. }
+        )
+    }
+
+    /// Removes what only the members of a private mesh may read. A program's reason may quote its
+    /// input, and any stranger can read the log of a public network.
+    pub fn redact(&mut self) {
+        if let Self::Stated { reason, .. } = self {
+            reason.clear();
+        }
+    }
+
+    pub(super) fn topic(&self) -> Topic {
+        match self {
+            Self::Stated { reason, .. } => Topic::Reason(Hash::of(reason.as_bytes())),
+            Self::Disagreement(disagreement) => Topic::Task(disagreement.task),
+            Self::Outvoted { .. } => Topic::Councils,
+            _ => Topic::Evidence(self.kind()),
+        }
+    }
+
     /// Returns the priority, from 1 to [`URGENT`].
     pub const fn priority(&self) -> u8 {
         match self {
-            Self::Failure { .. } => 1,
+            Self::Failure { .. }
+            | Self::Stated { .. }
+            | Self::Disagreement(_)
+            | Self::Outvoted { .. } => 1,
             Self::Digest { .. }
             | Self::Context { .. }
             | Self::WorseScore { .. }
@@ -114,15 +173,21 @@ impl Observation {
 
     /// Returns `true` if the agent is quarantined when this observation is upheld.
     ///
-    /// Task failures are exempt because any requester can cause one with a bad input.
+    /// Task failures are exempt because any requester can cause one with a bad input. So are
+    /// opinions, because the majority may be wrong.
     pub const fn warrants_quarantine(&self) -> bool {
-        !matches!(self, Self::Failure { .. })
+        !matches!(self, Self::Failure { .. }) && !self.is_opinion()
     }
 
-    pub(super) const fn is_too_large(&self) -> bool {
+    /// Returns whether the log must not store this observation.
+    pub(super) fn is_malformed(&self) -> bool {
         match self {
             Self::Digest { said, .. } => said.len() > MAX_STORED_ANSWER_BYTES,
             Self::WorseScore { questions, .. } => questions.len() > NAMED_QUESTIONS_MAX,
+            Self::Stated { reason, .. } => {
+                reason.len() > MAX_MISS_TEXT_BYTES || reason.contains(is_unprintable)
+            }
+            Self::Disagreement(disagreement) => !disagreement.is_well_formed(),
             _ => false,
         }
     }
@@ -145,6 +210,9 @@ impl fmt::Display for Observation {
             Self::Failure { .. } => "task failure",
             Self::WorseScore { .. } => "worse score in a check",
             Self::NoAnswers { .. } => "no answers in a check",
+            Self::Stated { .. } => "stated conflict",
+            Self::Disagreement(_) => "differing outputs",
+            Self::Outvoted { .. } => "often outvoted in councils",
         })
     }
 }

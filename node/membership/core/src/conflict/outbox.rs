@@ -4,18 +4,20 @@
 use std::collections::BTreeMap;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_arrival_core::event::ConflictKind;
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_types::job::Job;
 
 use super::Observation;
+use super::observation::Topic;
 
 /// Maximum size of the task attached to a suspicion, in bytes. Its files are not included.
 const MAX_WORK_BYTES: usize = 768 << 10;
 /// Queue limits: the number of suspicions, and the total size of their attached tasks in bytes.
 const MAX_WAITING: usize = 4_096;
 const MAX_WAITING_BYTES: usize = 8 << 20;
+/// Maximum number of waiting opinions. The rest of the queue is reserved for evidence.
+const MAX_OPINIONS: usize = 1_024;
 
 /// An unverified report about an agent. It has no effect until a coordinator has checked it.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -44,15 +46,16 @@ pub enum ReportKind {
     Task,
 }
 
-/// Deduplicating queue of suspicions. It keeps one of each kind per agent, so one dishonest agent
-/// cannot fill it.
+/// Deduplicating queue of suspicions. It keeps one for each agent and topic, so one dishonest
+/// agent cannot fill it.
 ///
 /// Suspicions with a task receipt are deduplicated separately. A wrong digest is detected again in
 /// the next event, but a false receipt is seen only once and must not be dropped.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    waiting: BTreeMap<(AgentId, ConflictKind, bool), Suspicion>,
+    waiting: BTreeMap<(AgentId, Topic, bool), Suspicion>,
     bytes: usize,
+    opinions: usize,
 }
 
 impl Suspicion {
@@ -77,7 +80,7 @@ impl Suspicion {
             found: other,
         }) = &self.observation
         else {
-            return !self.observation.is_too_large();
+            return !self.observation.is_malformed();
         };
         let report = &receipt.report;
         let fits =
@@ -104,15 +107,18 @@ impl Outbox {
     pub fn push(&mut self, mut suspicion: Suspicion) -> bool {
         let subject = (
             suspicion.agent,
-            suspicion.observation.kind(),
+            suspicion.observation.topic(),
             suspicion.observation.receipt().is_some(),
         );
         if self.waiting.contains_key(&subject) {
             return true;
         }
-        if self.waiting.len() >= MAX_WAITING {
+        let is_opinion = suspicion.observation.is_opinion();
+        if self.waiting.len() >= MAX_WAITING || is_opinion && self.opinions >= MAX_OPINIONS {
             return false;
         }
+
+        self.opinions = self.opinions.saturating_add(is_opinion.into());
         if suspicion.work_bytes() > MAX_WORK_BYTES.min(MAX_WAITING_BYTES.saturating_sub(self.bytes))
         {
             suspicion.work = None;

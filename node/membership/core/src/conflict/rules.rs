@@ -46,7 +46,8 @@ pub struct Conflict {
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "ConflictFinding")]
 pub enum Finding {
-    /// The host gave no signed answer, or the task could not be re-executed.
+    /// The host gave no signed answer, the task could not be re-executed, or the report is an
+    /// opinion.
     Nothing,
     /// The reporter is the agent's own host.
     Admitted,
@@ -91,6 +92,8 @@ pub enum Rule {
     Reload,
     /// An operator has checked the model on questions with known answers.
     ModelCheck,
+    /// An opinion that leaves nothing to decide is only logged.
+    Opinion,
 }
 
 impl Conflict {
@@ -98,6 +101,7 @@ impl Conflict {
     pub fn ruling(&self) -> Option<(ConflictDecision, Rule)> {
         let (is_upheld, rule) = match (&self.observation, &self.finding) {
             (Observation::Failure { .. }, Finding::Admitted) => (true, Rule::Provenance),
+            (Observation::Stated { .. } | Observation::Outvoted { .. }, _) => (true, Rule::Opinion),
             (
                 Observation::WorseScore { .. } | Observation::NoAnswers { .. },
                 Finding::ByOperator,
@@ -155,6 +159,7 @@ impl fmt::Display for Rule {
             Self::RepeatedRun => "a repeated run",
             Self::Reload => "a reload of its context",
             Self::ModelCheck => "an operator's check of the model",
+            Self::Opinion => "the rule that an opinion quarantines nobody",
         })
     }
 }

@@ -45,7 +45,7 @@ fn answer(agent: u64, lies: bool) -> SignedChallengeResponse {
 fn model_check_quarantines_only_on_an_operators_word() {
     let lost = Vec::from_iter(0..10_000);
     let observation = Observation::worse_score("lab".parse().unwrap(), &lost);
-    assert!(!observation.is_too_large());
+    assert!(!observation.is_malformed());
 
     for (finding, quarantined) in [(Finding::Nothing, 0), (Finding::ByOperator, 1)] {
         let conflict = Conflict {
@@ -725,4 +725,111 @@ fn unconfirmed_records_stay_in_the_copy() {
     assert_eq!(copy.pending(3).len(), 1);
     assert!(copy.follow(2, &new));
     assert_eq!((copy.pending(2).len(), copy.pending(3).len()), (1, 2));
+}
+
+fn stated(reason: &str) -> Conflict {
+    let observation = Observation::Stated {
+        event: EventId::new(MeshTimeUs(0), &[0; 32]),
+        reason: reason.to_owned(),
+    };
+    Conflict {
+        observation,
+        finding: Finding::Admitted,
+        ..accused(1, None)
+    }
+}
+
+/// Builds a disagreement about agent 1, whose sides have these sizes.
+fn disagreement(task: u8, sizes: &[usize]) -> Conflict {
+    let member = SideMember {
+        host: NodeId(1),
+        agent: Some(AgentId(1)),
+        version: Some(RIGHT.short()),
+    };
+    let sides: Vec<_> = sizes
+        .iter()
+        .map(|size| vec![member.clone(); *size])
+        .collect();
+    let callers = [AgentId(2); 20];
+    let record = Disagreement::new(Hash([task; 32]), sizes.iter().sum(), &sides, &callers);
+    Conflict {
+        observation: Observation::Disagreement(Box::new(record)),
+        ..accused(1, None)
+    }
+}
+
+#[test]
+fn no_decision_on_an_opinion_quarantines() {
+    use ConflictDecision::{Dismissed, Released, Side, Upheld};
+    let outvoted = Conflict {
+        observation: Observation::Outvoted {
+            lost: 10,
+            votes: 10,
+        },
+        ..accused(1, None)
+    };
+
+    for (conflict, decision, state) in [
+        (stated("no"), Upheld, "logged"),
+        (outvoted, Upheld, "logged"),
+        (disagreement(0, &[2, 1]), Upheld, "open"),
+        (disagreement(0, &[2, 1]), Released, "open"),
+        (disagreement(0, &[2, 1]), Side(0), "open"),
+        (disagreement(0, &[2, 1]), Side(3), "open"),
+        (disagreement(0, &[2, 1]), Side(2), "settled"),
+        (disagreement(0, &[2, 1]), Dismissed, "dismissed"),
+        (accused(1, None), Side(1), "open"),
+    ] {
+        let mut log = ConflictLog::default();
+        log.append(AT, vec![conflict]);
+        log.resolve(AT, decided(1, decision));
+        assert_eq!(log.case(1).unwrap().state(), state, "{decision:?}");
+        assert_eq!(log.counts().quarantined, 0);
+    }
+}
+
+#[test]
+fn opinions_are_rate_limited_and_never_crowd_out_evidence() {
+    let mut log = ConflictLog::default();
+    assert_eq!(offer(&mut log, 0, [stated("a"), stated("a")]), 1);
+    let reasons = (0..100).map(|number| stated(&number.to_string()));
+    assert_eq!(offer(&mut log, 0, reasons), REPORTER_BUDGET - 1);
+    let tasks = (0..100).map(|task| disagreement(task / 2, &[2, 1]));
+    assert_eq!(offer(&mut log, 0, tasks), REPORTER_BUDGET);
+    assert_eq!(offer(&mut log, 0, [accused(1, None)]), 1);
+
+    let mut outbox = Outbox::default();
+    let mut push =
+        |conflict: Conflict| outbox.push(Suspicion::new(AgentId(1), conflict.observation));
+    let queued = (0..5_000).filter(|number| push(stated(&number.to_string())));
+    assert_eq!(queued.count(), 1_024);
+    assert!(push(accused(1, None)));
+}
+
+#[test]
+fn stated_reason_is_one_short_line() {
+    let mut log = ConflictLog::default();
+    log.append(AT, vec![stated(&"x".repeat(121)), stated("\x1b[2J")]);
+    assert_eq!(log.counts().logged, 0);
+}
+
+proptest! {
+    #[test]
+    fn any_disagreement_fits_in_a_page_and_names_each_listed_side(
+        sizes in prop::collection::vec(1..100_usize, 2..10),
+    ) {
+        let mut log = ConflictLog::default();
+        log.append(AT, vec![disagreement(0, &sizes)]);
+        let by = Decider::Operator {
+            key: key(1).public(),
+            reason: "x".repeat(MAX_REASON_BYTES),
+            signature: answer(1, false).signature,
+        };
+        let decision = ConflictDecision::Side(2);
+        log.resolve(AT, vec![(1, Resolution { at: TimeMs(0), decision, by })]);
+
+        let record = log.chain(1).next().unwrap();
+        prop_assert!(encode(record).len() <= 800);
+        prop_assert_eq!(record.case.state(), "settled");
+    }
 }

@@ -23,6 +23,7 @@
 //! arXiv:2310.03094.
 
 mod choice;
+mod dissent;
 mod prompt;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::choice::{Choice, Results, TrackRecord, choose, track_record};
+pub use self::dissent::{Dissent, Outlier};
 pub use self::prompt::{Role, merge_instruction, quote};
 use crate::answer::{FinalAnswer, Group, tally};
 

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::order::native_module;
 use crate::record::{Charge, FreeOrder, Invoice, Settlement, TabId};
+use crate::schedule::choice::Choice;
 use crate::schedule::{Candidate, CandidateId};
 use crate::spec::group::PartStart;
 use crate::spec::{AgentQuery, Program, TaskSpec, Verify};
@@ -199,6 +200,9 @@ pub enum Event {
         free: Option<FreeOrder>,
         /// Empty for a repeated placement, which the timeline omits.
         detail: String,
+        /// Set for a call that had several copies of its agent to choose from.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        choice: Option<Box<Choice>>,
     },
     /// A part's run on a candidate has been running for this long. A short run has no such event.
     Running {
@@ -363,4 +367,10 @@ pub enum Event {
     },
     /// A dashboard login has asked for the retry that follows.
     RetriedByLogin,
+    /// In a task with `compare`, the output in this archive votes with this digest. It precedes the
+    /// part's result.
+    OutputDigest {
+        archive: Hash,
+        digest: Hash,
+    },
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
@@ -21,6 +21,8 @@ pub(super) struct Group {
     starts: BTreeMap<u32, PartStart>,
     /// The parts that have delivered a result since the last retry, even if it was lost later.
     pub(super) delivered: BTreeSet<u32>,
+    /// With `compare`: the digest of each output, by the hash of its archive.
+    pub(super) digests: Option<BTreeMap<Hash, Hash>>,
 }
 
 impl Group {
@@ -33,6 +35,7 @@ impl Group {
                 start_at: None,
                 starts: BTreeMap::new(),
                 delivered: BTreeSet::new(),
+                digests: spec.options.compare.then(BTreeMap::new),
             })
         })
     }
@@ -113,6 +116,7 @@ impl TaskRecord {
                 .zip(errors_us().max())
                 .map(|(first, last)| last.abs_diff(first)),
             clock_bound_us: bounds_us.into_iter().flatten().max(),
+            comparison: self.comparison(group.minimum),
         })
     }
 

@@ -13,6 +13,7 @@
 //! A part does not wait for its payment. What the task owes for it is on a [`Tab`].
 
 mod checkpoints;
+mod comparison;
 mod event;
 mod freeze;
 mod group;
@@ -175,6 +176,7 @@ impl TaskRecord {
                 part: None,
                 stage: Stage::Queued,
                 detail,
+                choice: None,
             }],
         }
     }
@@ -201,6 +203,7 @@ impl TaskRecord {
                 attempt,
                 free,
                 detail,
+                choice,
             } => {
                 let id = RunId {
                     task: self.id,
@@ -221,6 +224,7 @@ impl TaskRecord {
                         started: None,
                     },
                     detail,
+                    choice,
                 );
             }
             Event::Running {
@@ -240,6 +244,7 @@ impl TaskRecord {
             Event::Doubted { part, result } => self.on_doubted(at, part, result),
             Event::PartFailed { part, failure } => self.on_part_failed(at, part, failure),
             Event::OutputRead { part } => self.on_output_read(part),
+            Event::OutputDigest { archive, digest } => self.on_output_digest(archive, digest),
             Event::OutputLost { part } => self.on_output_lost(at, part),
             Event::Fingerprint {
                 member,
@@ -315,6 +320,9 @@ impl TaskRecord {
         let options = &submission.spec.options;
         let has_files = options.output_dir.is_some() || options.work_dir.is_some();
         let has_succeeded = self.state == TaskState::Done && self.parts_failed() == 0;
+        let mut warnings = self.warnings();
+        warnings.extend(self.disagreement_warning(&submission.spec));
+
         TaskStatus {
             id: self.id,
             label: submission.spec.label.clone(),
@@ -331,7 +339,7 @@ impl TaskRecord {
             parts_failed: self.parts_failed(),
             progress: TaskProgress::default(),
             group: self.group_status(),
-            warnings: self.warnings(),
+            warnings,
             exit_code: self.exit_code(),
             reason: self
                 .failure
@@ -639,6 +647,7 @@ impl TaskRecord {
             part: None,
             stage,
             detail,
+            choice: None,
         });
 
         self.state = state;
@@ -656,6 +665,7 @@ impl TaskRecord {
                 part,
                 stage,
                 detail,
+                choice: None,
             });
         }
     }

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::{Event, TaskRecord};
 use crate::order::RunId;
 use crate::schedule::CandidateId;
-use crate::status::{PartResult, PartStatus, Stage, TaskState};
+use crate::schedule::choice::Choice;
+use crate::status::{PartResult, PartStatus, Stage, TaskState, TimelineEntry};
 
 /// Maximum number of placements of one part that the journal stores.
 pub(super) const STORED_PLACEMENTS_MAX: u16 = 1_000;
@@ -136,8 +137,12 @@ impl TaskRecord {
     }
 
     /// Returns why the task fails if some parts have ended without a result. It has the code of the
-    /// first one.
+    /// first one. A task with `compare` also fails if its outputs have no majority.
     pub fn failure_of_parts(&self) -> Option<Failure> {
+        if let Some(failure) = self.failure_of_comparison() {
+            return Some(failure);
+        }
+
         let stopped = || {
             self.parts
                 .iter()
@@ -354,7 +359,12 @@ impl TaskRecord {
             .is_none_or(|history| history.placements < STORED_PLACEMENTS_MAX)
     }
 
-    pub(super) fn on_placed(&mut self, placed: PlacedRun, detail: String) {
+    pub(super) fn on_placed(
+        &mut self,
+        placed: PlacedRun,
+        detail: String,
+        choice: Option<Box<Choice>>,
+    ) {
         let part = placed.id.part;
         let is_new = self
             .run_on(part, placed.on)
@@ -375,8 +385,14 @@ impl TaskRecord {
             history.placements = history.placements.saturating_add(1);
         }
 
-        if !detail.is_empty() {
-            self.note(placed.at, Some(part), Stage::Placed, detail);
+        if !detail.is_empty() && self.has_room_for(Stage::Placed) {
+            self.timeline.push(TimelineEntry {
+                at: placed.at,
+                part: Some(part),
+                stage: Stage::Placed,
+                detail,
+                choice,
+            });
         }
     }
 

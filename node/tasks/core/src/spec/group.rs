@@ -34,7 +34,7 @@ const SYNC_MS_MAX: u64 = 4_000;
 pub struct GroupStatus {
     /// True if the task has one part for each member or agent, which is named after it.
     pub all: bool,
-    /// Number of parts that must succeed.
+    /// Number of parts that must succeed, and with `compare` also agree.
     pub minimum: u32,
     /// Number of parts with exit code 0.
     pub succeeded: u32,
@@ -46,6 +46,21 @@ pub struct GroupStatus {
     pub spread_us: Option<u64>,
     /// The largest error bound of those hosts' clocks. `None` if one of them has no bound.
     pub clock_bound_us: Option<u32>,
+    /// Present if the task compares its outputs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<Comparison>,
+}
+
+/// The vote on the outputs of a task with `compare`. Only parts with exit code 0 vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TaskComparison")]
+pub struct Comparison {
+    /// Number of parts with the most common output.
+    pub agreeing: u32,
+    /// Number of parts with another output.
+    pub differing: u32,
+    /// The first part with the output of two thirds of all parts. It is the task's result.
+    pub majority_part: Option<u32>,
 }
 
 /// The start of a gang's part, as its host measured it.
@@ -87,9 +102,12 @@ pub struct Barrier {
 }
 
 impl GroupStatus {
-    /// Returns whether enough parts have succeeded.
+    /// Returns whether enough parts have succeeded, and with `compare` also agree.
     pub const fn is_met(&self) -> bool {
-        self.succeeded >= self.minimum
+        match self.comparison {
+            Some(comparison) => comparison.majority_part.is_some(),
+            None => self.succeeded >= self.minimum,
+        }
     }
 }
 

@@ -137,7 +137,7 @@ impl<'a> WrittenFiles<'a> {
             .parts
             .get(part as usize)
             .map_or("", |part| &part.name);
-        let dirs = if self.spec.options.all {
+        let dirs = if self.spec.options.all && !self.spec.options.compare {
             PartDirs::of_member(part, name)
         } else {
             PartDirs::new(part, name)

@@ -66,6 +66,9 @@ impl SharedTask {
             }
         };
         let exit = exit.map_err(FetchError::Invalid)?;
+        if self.task.submission().spec.options.compare {
+            self.log_digest(&output).await?;
+        }
         Ok(self.stored(spec, output, exit).await)
     }
 

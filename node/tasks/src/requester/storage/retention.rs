@@ -113,8 +113,8 @@ fn sweep(
     forgotten
 }
 
-/// Keeps the inputs of those tasks that have failed recently, because a retry needs them. This
-/// function blocks.
+/// Keeps the inputs of those tasks that have failed recently, because a retry needs them. Also
+/// keeps outputs that differ, for their conflict. This function blocks.
 pub(crate) fn keep_inputs_for_retry<'a>(
     blobs: &Blobs,
     tasks: impl IntoIterator<Item = &'a StoredTask>,
@@ -131,6 +131,11 @@ pub(crate) fn keep_inputs_for_retry<'a>(
         let (module, inputs, trees) = inputs_of(&task.submission().spec);
         files.extend(inputs.into_iter().chain(module));
         directories.extend(trees);
+
+        let record = task.record();
+        if record.has_disagreement() {
+            files.extend(record.results().map(|(_, result)| result.output));
+        }
     }
 
     blobs.keep(&files, &directories, RECENT_MS);
