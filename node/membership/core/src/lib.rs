@@ -50,6 +50,7 @@ pub mod seating;
 pub mod sli;
 #[doc(hidden)]
 pub mod test_support;
+mod token_bucket;
 pub mod tuning;
 mod varint;
 pub mod work;

@@ -9,7 +9,7 @@ use mesh30k_ledger::types::{ClusterId, Hash, NodeId, SectorId};
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::health::{BreakerCommand, HealthBulletin, SectorHealth};
 use mesh30k_membership_core::heartbeat::{AgentReport, SignedHostBatch};
-use mesh30k_membership_core::lead::{FeedCursor, SectorDelta, SectorNews, Tenure};
+use mesh30k_membership_core::lead::{FeedCursor, MemberUpdate, SectorDelta, SectorNews, Tenure};
 use mesh30k_membership_core::registry::{Search, SectorSummary, Summary};
 use mesh30k_membership_core::sli::{SliExcerpt, Window};
 use mesh30k_runtime::request::MEMORY_TIME;
@@ -63,9 +63,15 @@ pub enum ControlNotice {
         /// The host's latest committed sequence number.
         newest: u64,
     },
+    /// What a member of release 0.1 gets in place of [`Self::Update`].
+    Delta(SectorDelta),
     /// A private mesh's replacement for [`SectorGossip::Delta`]. The connection authenticates the
     /// coordinator, so the message needs neither its signature nor its votes.
-    Delta(SectorDelta),
+    Update {
+        update: MemberUpdate,
+        /// The recipient's latest committed sequence number, or 0.
+        committed: u64,
+    },
 }
 
 requests! {

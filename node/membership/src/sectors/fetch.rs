@@ -89,7 +89,7 @@ impl Fetcher {
             return false;
         };
         first_success(self.coordinators.voters_to_query(sector), |node| {
-            self.fetch_from(node, sector, self.registry.version(sector))
+            self.fetch_from(node, sector, self.registry.complete(sector))
         })
         .await;
         if self.registry.is_public_replica(sector, Replica::is_stuck) {

@@ -2,14 +2,14 @@
 
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
 use mesh30k_membership_core::health::SectorHealth;
-use mesh30k_membership_core::lead::SectorDelta;
+use mesh30k_membership_core::lead::{MemberUpdate, SectorDelta};
 use mesh30k_membership_core::registry::RegistryError;
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::inbound::gossip_verdict;
 use mesh30k_types::wire::WireError;
 
 use super::handle::SectorHandle;
-use super::replica::{ApplyDeltaError, Trust};
+use super::replica::{ApplyDeltaError, Trust, Update};
 use super::{members, sector_span};
 use crate::control::{DecodeError, SectorGossip};
 
@@ -60,7 +60,10 @@ impl SectorHandle {
             SectorGossip::Summary {
                 summary, health, ..
             } => {
-                let is_ahead = summary.version > self.registry().version(sector);
+                // A private mesh sends no update for routine heartbeats, so a member is often behind.
+                // Its next update reveals a real gap.
+                let is_ahead = summary.version > self.registry().version(sector)
+                    && !self.transport().control().is_membership_closed();
                 let accepted = self.coordinators().on_summary(coordinator, summary);
                 if accepted {
                     self.on_health(sector, health);
@@ -71,7 +74,7 @@ impl SectorHandle {
                 relay_if(accepted)
             }
             SectorGossip::Delta { delta, .. } => {
-                self.on_delta(delta);
+                self.on_update(delta.into());
                 ValidationResult::Accept
             }
         }
@@ -109,20 +112,30 @@ impl SectorHandle {
             .on_sector_health(self.transport().now(), sector, *health, compares_orders);
     }
 
-    /// Handles a delta that `from` has sent to this node alone. Only a private mesh allows that.
+    /// Handles a delta that `from` has sent to this node alone.
     pub(crate) fn on_direct_delta(&self, from: NodeId, delta: SectorDelta) {
-        let _span = sector_span(delta.sector).entered();
-        let is_voter =
-            members::voters(&self.transport().roster().load(), delta.sector).contains(&from);
+        self.on_direct_update(from, delta.into());
+    }
+
+    /// Handles a coordinator's update, which also names this node's newest `committed` heartbeat.
+    pub(crate) fn on_member_update(&self, from: NodeId, update: MemberUpdate, committed: u64) {
+        self.on_direct_update(from, Update::of_member(update, committed));
+    }
+
+    /// Only a private mesh allows updates without a signature.
+    fn on_direct_update(&self, from: NodeId, update: Update) {
+        let sector = update.delta.sector;
+        let _span = sector_span(sector).entered();
+        let is_voter = members::voters(&self.transport().roster().load(), sector).contains(&from);
         if is_voter && self.transport().control().is_membership_closed() {
-            self.on_delta(delta);
+            self.on_update(update);
         } else {
             tracing::debug!(%from, "ignored sector update: the sender is not a voter of a private mesh");
         }
     }
 
-    fn on_delta(&self, delta: SectorDelta) {
-        let sector = delta.sector;
+    fn on_update(&self, update: Update) {
+        let sector = update.delta.sector;
         // A healthy voter already gets this update directly from its Raft group.
         if self.fetcher().follows_own_voter(sector) {
             return;
@@ -133,10 +146,13 @@ impl SectorHandle {
             context: self.transport().context(),
             host_key: &host_key,
         };
-        match self.registry().follow(delta, trust, self.transport().now()) {
+        match self
+            .registry()
+            .follow(update, trust, self.transport().now())
+        {
             Ok(_) => {}
             Err(ApplyDeltaError::Registry(RegistryError::Gap { .. })) => {
-                tracing::debug!("gossip skipped a sector update; fetching it");
+                tracing::debug!("missed a sector update; fetching it");
                 self.fetcher().refresh_soon(sector);
             }
             Err(error) => tracing::debug!(%error, "failed to apply gossiped sector update"),

@@ -25,6 +25,9 @@
 //! voters. For other sectors it tracks only the coordinator and summary, and fetches details on
 //! demand. In a large mesh, an agent search fetches only a few hosts of a few sectors.
 //!
+//! In a private mesh, the coordinator sends its updates directly to each member, and leaves out
+//! routine heartbeats.
+//!
 //! An ordinary node of a public network gets no sector gossip. It long-polls a hub for the *feed*
 //! of its own sector: the coordinator, leases, quarantine, offline hosts and its own committed
 //! heartbeat. It fetches any registry on demand. A second voter must confirm each change of a
@@ -53,6 +56,7 @@ mod handle;
 mod hedged;
 mod leaders;
 mod leases;
+mod member_updates;
 mod members;
 mod paging;
 mod published;
@@ -79,7 +83,7 @@ pub use members::{
 };
 pub use published::PublishedRegistry;
 pub use registry::LocalRegistry;
-pub use replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
+pub use replica::{AppliedDelta, ApplyDeltaError, Replica, Trust, Update};
 pub use service::{LeftBehind, SectorParts, SectorService};
 pub use slis::SliCollector;
 pub use store::SliStore;

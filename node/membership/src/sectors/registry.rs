@@ -16,7 +16,7 @@ use super::changes::Changes;
 use super::leases::Leases;
 use super::members;
 use super::published::PublishedRegistry;
-use super::replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
+use super::replica::{AppliedDelta, ApplyDeltaError, Replica, Trust, Update};
 use super::replicas::Replicas;
 use crate::control::MeshTransport;
 
@@ -85,6 +85,13 @@ impl LocalRegistry {
             .map_or(FencingToken::NONE, Replica::version)
     }
 
+    /// Returns the log position up to which the local replica of a sector has every heartbeat.
+    pub(super) fn complete(&self, sector: SectorId) -> FencingToken {
+        let copies = self.copies.lock();
+        let replica = copies.replicas.get(&sector);
+        replica.map_or(FencingToken::NONE, |replica| replica.registry().complete())
+    }
+
     /// Returns the sectors in which this node is placed, hosts agents or votes. Their leases are
     /// always current.
     pub fn own(&self) -> BTreeSet<SectorId> {
@@ -121,11 +128,15 @@ impl LocalRegistry {
     }
 
     /// Returns the changes in the local replica after position `after`, or `None` if there is no
-    /// replica.
+    /// replica or it lacks some heartbeats.
     pub(super) fn delta(&self, sector: SectorId, after: FencingToken) -> Option<SectorDelta> {
         let copies = self.copies.lock();
         let replica = copies.replicas.get(&sector)?;
         replica.refreshed()?;
+        if replica.registry().complete() < replica.version() {
+            return None;
+        }
+
         let batches = replica
             .registry()
             .since(after)
@@ -156,17 +167,19 @@ impl LocalRegistry {
     /// Applies a sector update and publishes the new view.
     pub(super) fn follow(
         &self,
-        mut delta: SectorDelta,
+        update: impl Into<Update>,
         trust: Trust<'_>,
         now: TimeUs,
     ) -> Result<AppliedDelta, ApplyDeltaError> {
-        let sector = delta.sector;
+        let mut update = update.into();
+        let sector = update.delta.sector;
         let mut copies = self.copies.lock();
         let copies = &mut *copies;
         let roster = self.transport.roster().load();
         // Drop the batches of removed hosts. The group keeps their last heartbeats, but their keys
         // are no longer on the ledger, so verification would fail for every update.
-        delta
+        update
+            .delta
             .batches
             .retain(|committed| !roster.is_removed(committed.signed.batch.host));
 
@@ -191,7 +204,7 @@ impl LocalRegistry {
             (live, replica.registry().quarantine().since)
         };
         let before = status(replica);
-        let applied = replica.follow(delta, trust, now)?;
+        let applied = replica.follow(update, trust, now)?;
         let has_new_status = status(replica) != before;
         let has_new_lease = replica
             .leases()

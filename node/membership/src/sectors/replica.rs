@@ -6,8 +6,8 @@ use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::conflict::Quarantine;
 use mesh30k_membership_core::fencing::{FencingToken, sector_term};
 use mesh30k_membership_core::heartbeat::VerifiedBatch;
-use mesh30k_membership_core::lead::{LeaseTable, SectorDelta};
-use mesh30k_membership_core::registry::{AgentRegistration, Registry, RegistryError};
+use mesh30k_membership_core::lead::{LeaseTable, MemberUpdate, SectorDelta};
+use mesh30k_membership_core::registry::{AgentRegistration, LiveHosts, Registry, RegistryError};
 use mesh30k_types::time::TimeUs;
 
 /// A sector commits leases every 3 s. If updates do not advance a replica for this long, its
@@ -39,6 +39,42 @@ pub struct AppliedDelta {
     pub sent: Vec<TimeUs>,
 }
 
+/// An update of a replica.
+#[derive(Clone, Debug)]
+pub struct Update {
+    pub(super) delta: SectorDelta,
+    /// `None` if the delta has all heartbeats.
+    left_out: Option<LeftOut>,
+}
+
+/// What a member of a private mesh gets in place of the routine heartbeats.
+#[derive(Clone, Debug)]
+struct LeftOut {
+    live: Option<LiveHosts>,
+    own_committed: u64,
+}
+
+impl Update {
+    /// `own_committed` is the sequence number of this node's newest committed heartbeat.
+    pub(super) fn of_member(update: MemberUpdate, own_committed: u64) -> Self {
+        let (delta, live) = update.into_parts();
+        let left_out = Some(LeftOut {
+            live,
+            own_committed,
+        });
+        Self { delta, left_out }
+    }
+}
+
+impl From<SectorDelta> for Update {
+    fn from(delta: SectorDelta) -> Self {
+        Self {
+            delta,
+            left_out: None,
+        }
+    }
+}
+
 /// Whether the signatures in an update still need to be verified.
 #[derive(Clone, Copy)]
 pub enum Trust<'a> {
@@ -66,6 +102,8 @@ pub struct Replica {
     advanced: Option<TimeUs>,
     /// Whether any update came from a peer. Its log positions are not signed.
     has_peer_updates: bool,
+    /// This node's newest committed heartbeat, according to the last [`MemberUpdate`].
+    own_committed: u64,
 }
 
 impl Replica {
@@ -78,6 +116,7 @@ impl Replica {
             refreshed: None,
             advanced: None,
             has_peer_updates: false,
+            own_committed: 0,
         }
     }
 
@@ -113,6 +152,12 @@ impl Replica {
         self.registry.version()
     }
 
+    /// Returns the sequence number of this node's newest committed heartbeat, if the coordinator
+    /// has named it instead of sending the heartbeat. Otherwise returns 0.
+    pub const fn own_committed(&self) -> u64 {
+        self.own_committed
+    }
+
     /// Sets the sector's agent registrations from the ledger. Returns whether they changed.
     pub fn set_registrations(&mut self, registrations: Vec<AgentRegistration>) -> bool {
         let is_changed = self.registrations.as_ref() != Some(&registrations);
@@ -130,24 +175,26 @@ impl Replica {
     /// voter, it replaces any replica with updates from peers.
     ///
     /// # Errors
-    /// Returns [`ApplyDeltaError`]. After a gap, request the updates that follow [`Self::version`].
+    /// Returns [`ApplyDeltaError`]. After a gap, request the updates that follow
+    /// [`Registry::complete`].
     pub fn follow(
         &mut self,
-        delta: SectorDelta,
+        update: impl Into<Update>,
         trust: Trust<'_>,
         now: TimeUs,
     ) -> Result<AppliedDelta, ApplyDeltaError> {
+        let update = update.into();
         let is_suspect = if matches!(trust, Trust::OwnVoter) {
             self.has_peer_updates
         } else {
             self.is_stuck()
         };
-        if delta.from != FencingToken::NONE || !is_suspect {
-            return self.extend(delta, trust, now);
+        if update.delta.from != FencingToken::NONE || !is_suspect {
+            return self.extend(update, trust, now);
         }
         let mut fresh = Self::new(self.registry.view().sector());
         fresh.set_registrations(self.registrations.clone().unwrap_or_default());
-        let applied = fresh.extend(delta, trust, now)?;
+        let applied = fresh.extend(update, trust, now)?;
         *self = fresh;
         Ok(AppliedDelta {
             is_new: true,
@@ -158,11 +205,17 @@ impl Replica {
 
     fn extend(
         &mut self,
-        mut delta: SectorDelta,
+        update: Update,
         trust: Trust<'_>,
         now: TimeUs,
     ) -> Result<AppliedDelta, ApplyDeltaError> {
         let before = self.version();
+        let complete = self.registry.complete();
+        let Update {
+            mut delta,
+            left_out,
+        } = update;
+        let have = if left_out.is_some() { before } else { complete };
         if matches!(trust, Trust::Checked { .. }) {
             // Drop tokens beyond the end of the update, because a forged one would outrank all
             // later entries. A genuine one arrives again with the next update.
@@ -173,10 +226,10 @@ impl Replica {
         }
 
         let mut applied = AppliedDelta::default();
-        if delta.from > before {
+        if delta.from > have {
             return Err(RegistryError::Gap {
                 from: delta.from,
-                have: before,
+                have,
             }
             .into());
         }
@@ -187,7 +240,7 @@ impl Replica {
             let verified = match trust {
                 Trust::OwnVoter => VerifiedBatch::trusted(committed.signed),
                 // Skip batches that an earlier, overlapping update already verified.
-                Trust::Checked { .. } if committed.position <= before => continue,
+                Trust::Checked { .. } if committed.position <= complete => continue,
                 Trust::Checked { context, host_key } => {
                     let key = host_key(host).ok_or(ApplyDeltaError::UnknownHost { host })?;
                     committed.signed.verify(context, &key)
@@ -206,9 +259,17 @@ impl Replica {
             }
         }
 
-        applied.is_new = delta.to > before;
-        self.registry
-            .follow(delta.sector, (delta.from, delta.to), batches)?;
+        applied.is_new = delta.to > have;
+        let range = (delta.from, delta.to);
+        match left_out {
+            None => self.registry.follow(delta.sector, range, batches)?,
+            Some(left_out) => {
+                let live = left_out.live.as_ref();
+                self.registry
+                    .follow_changes(delta.sector, range, batches, live)?;
+                self.own_committed = left_out.own_committed;
+            }
+        }
 
         if delta.to.generation() > before.generation() {
             // Clear the quarantine for a new generation. The new group quarantines an agent again

@@ -35,19 +35,20 @@ impl Replicas {
             .or_else(|| self.replicas.get(&sector).map(Replica::leases))
     }
 
-    /// Returns the newest committed sequence number of `host`. A feed has this number only for this
-    /// node, `me`.
+    /// Returns the newest committed sequence number of `host`. A feed or a member update has this
+    /// number only for this node, `me`.
     pub(super) fn committed(&self, sector: SectorId, host: NodeId, me: NodeId) -> u64 {
-        let from_feed = match self.feeds.get(&sector) {
-            Some(feed) if host == me => feed.committed,
-            _ => 0,
-        };
-        self.replicas
-            .get(&sector)
-            .map_or(0, |replica| {
-                replica.registry().batches().newest_sequence(host)
-            })
-            .max(from_feed)
+        let replica = self.replicas.get(&sector);
+        let stored = replica.map_or(0, |replica| {
+            replica.registry().batches().newest_sequence(host)
+        });
+        if host != me {
+            return stored;
+        }
+
+        let from_feed = self.feeds.get(&sector).map_or(0, |feed| feed.committed);
+        let from_update = replica.map_or(0, Replica::own_committed);
+        stored.max(from_feed).max(from_update)
     }
 
     pub(super) fn generation(&self, sector: SectorId) -> u32 {

@@ -27,7 +27,7 @@ use super::app::{SectorApp, SharedVoterState};
 use super::handle::SectorHandle;
 use super::replica::{Replica, Trust};
 use super::stall::{STALL_US, StallWatch};
-use super::{members, sector_span};
+use super::{member_updates, members, sector_span};
 use crate::control::{ControlNotice, Coordinator, CoordinatorClaim, MeshTransport, SectorGossip};
 
 /// Maximum number of Raft proposals in flight. Further proposals are dropped. This is safe because
@@ -100,7 +100,9 @@ pub(super) async fn start(
         .get(&sector)
         .is_some_and(|record| record.replaced == 0);
     if sectors.transport().control().is_membership_closed() {
-        voter_state.lock().coordinator.defer_routine_heartbeats();
+        let coordinator = &mut voter_state.lock().coordinator;
+        coordinator.defer_routine_heartbeats();
+        coordinator.send_member_updates();
     }
 
     let app = SectorApp::new(sector, generation, voter_state.clone());
@@ -553,7 +555,7 @@ impl Voter {
 
     /// Updates the local replica from the voter's state.
     fn refresh_replica(&self, now: TimeUs) {
-        let have = self.sectors.registry().version(self.sector);
+        let have = self.sectors.registry().complete(self.sector);
         let has_peer_updates = self
             .sectors
             .registry()
@@ -587,7 +589,10 @@ impl Voter {
             CoordinatorAction::GossipDelta(delta)
                 if self.sectors.transport().control().is_membership_closed() =>
             {
-                self.send_to_members(&delta);
+                member_updates::send_delta(self.sectors.transport(), &delta);
+            }
+            CoordinatorAction::UpdateMembers(update) => {
+                member_updates::send(self.sectors.transport(), &self.voter_state, &update);
             }
             // Skip gossip if all nodes are voters, because they get updates from the Raft group.
             CoordinatorAction::GossipDelta(_)
@@ -605,7 +610,15 @@ impl Voter {
                     },
                 );
             }
-            CoordinatorAction::GossipSummary(summary) => {
+            CoordinatorAction::GossipSummary(mut summary) => {
+                // Statistics serve only nodes that do not replicate the sector.
+                let transport = self.sectors.transport();
+                if transport.control().is_membership_closed()
+                    && transport.roster().load().sectors.len() == 1
+                {
+                    summary.clusters.clear();
+                }
+
                 let health = self.sectors.health().own(self.sector).map(Box::new);
                 if self
                     .sectors
@@ -630,19 +643,6 @@ impl Voter {
                     newest,
                 };
                 self.sectors.transport().notify(host, notice);
-            }
-        }
-    }
-
-    /// Sends a delta to the connected members that replicate the sector but are not its voters.
-    fn send_to_members(&self, delta: &SectorDelta) {
-        let transport = self.sectors.transport();
-        let roster = transport.roster().load();
-        let voters = members::voters(&roster, self.sector);
-        for &node in roster.nodes.keys().filter(|node| !voters.contains(node)) {
-            if transport.reaches(node) && roster.sectors_replicated_by(node).contains(&self.sector)
-            {
-                transport.notify(node, ControlNotice::Delta(delta.clone()));
             }
         }
     }

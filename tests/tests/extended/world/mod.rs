@@ -3,6 +3,7 @@
 mod hour;
 mod idle;
 mod observer;
+mod registry_timing;
 mod rolling_upgrade;
 mod timing;
 

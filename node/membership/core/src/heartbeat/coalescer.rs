@@ -3,8 +3,8 @@
 use mesh30k_ledger::types::NodeId;
 use mesh30k_types::time::MeshTimeUs;
 
+use super::change::is_news;
 use super::pending::Pending;
-use super::sender::is_news;
 use super::{BatchKind, BatchStore, HostBatch, SUSPECT_AFTER_US, SignedHostBatch, VerifiedBatch};
 
 /// Minimum interval between Raft log entries that carry heartbeats (at most four per second).

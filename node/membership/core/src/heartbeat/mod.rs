@@ -17,6 +17,7 @@
 
 mod aggregator;
 mod batch;
+pub(crate) mod change;
 mod coalescer;
 mod copy_timer;
 mod pending;
@@ -33,12 +34,12 @@ pub use batch::{
     AgentReport, BatchError, BatchKind, HostBatch, MAX_BATCH_BYTES, MAX_DELAY_US, MAX_REPORTS,
     NodeFilter, SignedHostBatch, VerifiedBatch,
 };
+pub use change::JUMP_PPM;
 pub use coalescer::{Coalescer, ENTRY_GAP_US, MAX_ENTRY_BATCHES, MAX_ENTRY_BYTES};
 pub use copy_timer::CopyTimer;
 pub use pending::MAX_PENDING_HOSTS;
 pub use sender::{
-    FULL_EVERY, HEARTBEAT_INTERVAL_US, HeartbeatSender, JUMP_PPM, MIN_HEARTBEAT_GAP_US,
-    is_plausible_sequence,
+    FULL_EVERY, HEARTBEAT_INTERVAL_US, HeartbeatSender, MIN_HEARTBEAT_GAP_US, is_plausible_sequence,
 };
 pub use store::{BatchStore, CommittedBatch, MAX_HOSTS, MAX_LIVE_BATCHES, StoreError};
 

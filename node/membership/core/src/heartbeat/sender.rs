@@ -6,28 +6,23 @@ use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_types::time::MeshTimeUs;
 use mesh30k_types::wire::Hlc;
 
+use super::change::{is_change, is_jump};
 use super::{AgentReport, BatchError, BatchKind, EARLY_US, HostBatch, MAX_REPORTS};
-use crate::reliability::change_ppm;
+use crate::token_bucket::TokenBucket;
 
 /// Regular heartbeat interval (5 s).
 pub const HEARTBEAT_INTERVAL_US: i64 = 5_000_000;
-/// Minimum heartbeat interval (1 s). A host reports early when an agent's state or delay changes
-/// abruptly. A change of load does not trigger an early heartbeat, because it is too frequent.
-pub const MIN_HEARTBEAT_GAP_US: i64 = 1_000_000;
-/// Relative change of an agent's delay (20 %) that triggers an early heartbeat.
-pub const JUMP_PPM: u32 = 200_000;
+/// Minimum heartbeat interval. A host reports early when an agent's state or delay changes abruptly.
+/// A change of load does not trigger an early heartbeat, because it is too frequent.
+pub const MIN_HEARTBEAT_GAP_US: i64 = 250_000;
+/// Rate limit on early heartbeats: a burst of three, and then one per second.
+const EARLY_EVERY_US: i64 = 1_000_000;
+const EARLY_BURST: i64 = 3;
 /// Number of batches between a committed full batch and the next full batch. This gives about one
 /// full batch per minute.
 pub const FULL_EVERY: u32 = 12;
 /// How far a sequence number may be above the time in milliseconds. It exceeds any clock error.
 const SEQUENCE_AHEAD_MAX: u64 = 1 << 48;
-/// Noise threshold for measured delays (5 %). Smaller relative changes are not reported.
-const NOISE_PPM: u32 = 50_000;
-/// Absolute noise threshold for measured delays. Smaller changes wait for the next full batch. On a
-/// LAN, nearly every measurement differs from the last by more than 5 %.
-const NOISE_US: u64 = 1_000;
-/// Noise threshold for reliability (one percentage point). Smaller changes are not reported.
-const RELIABILITY_NOISE_PPM: u32 = 10_000;
 /// Maximum number of uncommitted batches to track.
 const MAX_IN_FLIGHT: usize = 16;
 
@@ -49,6 +44,7 @@ pub struct HeartbeatSender {
     since_full: u32,
     wants_full: bool,
     jumped: bool,
+    early: TokenBucket,
     last_sent: Option<MeshTimeUs>,
 }
 
@@ -78,6 +74,7 @@ impl HeartbeatSender {
             since_full: 0,
             wants_full: false,
             jumped: false,
+            early: TokenBucket::new(EARLY_EVERY_US, EARLY_BURST),
             last_sent: None,
         }
     }
@@ -115,6 +112,10 @@ impl HeartbeatSender {
         if self.next_wakeup() > now.plus_us(EARLY_US) {
             return None;
         }
+        if self.jumped && self.last_sent.is_some() {
+            self.early.take(now);
+        }
+
         let full = self.base == 0 || self.wants_full || self.since_full >= FULL_EVERY;
         let (kind, reports) = if full {
             (BatchKind::Full, self.current.values().copied().collect())
@@ -126,13 +127,13 @@ impl HeartbeatSender {
 
     /// Returns the time at which [`Self::poll`] next has a batch.
     pub fn next_wakeup(&self) -> MeshTimeUs {
-        let gap_us = if self.jumped {
-            MIN_HEARTBEAT_GAP_US
-        } else {
-            HEARTBEAT_INTERVAL_US
-        };
-        self.last_sent
-            .map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))
+        match self.last_sent {
+            None => MeshTimeUs(i64::MIN),
+            Some(last) if self.jumped => last
+                .plus_us(MIN_HEARTBEAT_GAP_US)
+                .max(self.early.next_token(last)),
+            Some(last) => last.plus_us(HEARTBEAT_INTERVAL_US),
+        }
     }
 
     /// Returns the batch that announces a graceful shutdown.
@@ -251,50 +252,4 @@ impl HeartbeatSender {
         }
         batch
     }
-}
-
-fn is_jump(old: &AgentReport, new: &AgentReport) -> bool {
-    (old.state, old.name) != (new.state, new.name)
-        || change_ppm(new.impedance.delay_us(), old.impedance.delay_us()) >= JUMP_PPM
-}
-
-/// Returns whether the reports differ in more than a gradual change of measurements.
-pub(super) fn is_news(old: &AgentReport, new: &AgentReport) -> bool {
-    is_jump(old, new)
-        || has_new_facts(old, new)
-        || old.impedance.load.is_full() != new.impedance.load.is_full()
-}
-
-fn has_new_facts(old: &AgentReport, new: &AgentReport) -> bool {
-    old.state != new.state
-        || old.context != new.context
-        || old.energy != new.energy
-        || old.price_uftns != new.price_uftns
-        || old.name != new.name
-        || old.callers != new.callers
-}
-
-/// Returns whether a delta must carry the new report. Drift is not compared, because it only
-/// summarises the changes of the delays.
-fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
-    let a = &old.impedance;
-    let b = &new.impedance;
-    let delays = [
-        (a.delay_us(), b.delay_us()),
-        (a.one_way_p50_us, b.one_way_p50_us),
-        (a.one_way_p95_us, b.one_way_p95_us),
-        (a.processing_p50_us, b.processing_p50_us),
-        (a.processing_p95_us, b.processing_p95_us),
-        (u64::from(a.prepare_p95_us), u64::from(b.prepare_p95_us)),
-    ];
-    let reliabilities = old.reliability_ppm.zip(new.reliability_ppm);
-
-    has_new_facts(old, new)
-        || a.load != b.load
-        || old.work != new.work
-        || delays
-            .into_iter()
-            .any(|(old, new)| change_ppm(new, old) >= NOISE_PPM && old.abs_diff(new) >= NOISE_US)
-        || old.reliability_ppm.is_some() != new.reliability_ppm.is_some()
-        || reliabilities.is_some_and(|(old, new)| old.abs_diff(new) >= RELIABILITY_NOISE_PPM)
 }

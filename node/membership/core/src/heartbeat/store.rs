@@ -239,6 +239,12 @@ impl BatchStore {
         batches
     }
 
+    /// Returns the stored batches of `host`, in log order.
+    pub fn of_host(&self, host: NodeId) -> impl Iterator<Item = &CommittedBatch> {
+        let stored = self.hosts.get(&host).into_iter();
+        stored.flat_map(|host| host.live.values().map(Arc::as_ref))
+    }
+
     /// Returns the sequence number of the newest batch of `host`, or 0 if there is none.
     pub fn newest_sequence(&self, host: NodeId) -> u64 {
         self.hosts

@@ -7,6 +7,7 @@ use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_types::time::MeshTimeUs;
 use mesh30k_types::wire::Hlc;
 
+use super::member_updates::{MemberUpdate, MemberUpdates};
 use super::{LEASE_RENEW_US, LeaseManager, SectorDelta, SectorEffect, SectorEntry, SectorState};
 use crate::conflict::ConflictCounts;
 use crate::fencing::FencingToken;
@@ -49,6 +50,9 @@ pub enum CoordinatorAction {
     Propose(SectorEntry),
     /// Send this delta to the sector's other nodes.
     GossipDelta(SectorDelta),
+    /// Send this update to the other members of a private mesh. Those that understand it need no
+    /// [`Self::GossipDelta`].
+    UpdateMembers(MemberUpdate),
     /// Sign this summary and publish it on the summary topic.
     GossipSummary(SectorSummary),
     /// Request a full batch from this host. On receipt, the host calls
@@ -70,6 +74,8 @@ pub struct SectorCoordinator {
     deferred_until: Option<MeshTimeUs>,
     lease_manager: LeaseManager,
     published: FencingToken,
+    /// `None` on a public network.
+    member_updates: Option<MemberUpdates>,
     published_conflicts: ConflictCounts,
     /// The names and capabilities in the last summary.
     advertised: (NameFilter, Capabilities),
@@ -96,6 +102,7 @@ impl SectorCoordinator {
             deferred_until: None,
             lease_manager: LeaseManager::new(),
             published: FencingToken::NONE,
+            member_updates: None,
             published_conflicts: ConflictCounts::default(),
             advertised: Default::default(),
             is_advertising: false,
@@ -114,6 +121,11 @@ impl SectorCoordinator {
     /// sector, each heartbeat would otherwise cost its own log entry and delta.
     pub const fn defer_routine_heartbeats(&mut self) {
         self.deferred_until = Some(MeshTimeUs(i64::MIN));
+    }
+
+    /// Makes the coordinator produce [`CoordinatorAction::UpdateMembers`].
+    pub fn send_member_updates(&mut self) {
+        self.member_updates = Some(MemberUpdates::new());
     }
 
     /// Sets the candidates for cluster lead. See [`LeaseManager::set_members`].
@@ -149,6 +161,9 @@ impl SectorCoordinator {
         }
         self.term = Some(term);
         self.published = state.applied();
+        if let Some(updates) = &mut self.member_updates {
+            *updates = MemberUpdates::new();
+        }
         self.lease_manager.on_elected(now);
         self.next_summary = now;
     }
@@ -205,6 +220,9 @@ impl SectorCoordinator {
                 SectorEffect::Batch(committed) => {
                     let batch = &committed.signed.batch;
                     self.coalescer.on_committed(batch.host, batch.sequence);
+                    if let Some(updates) = &mut self.member_updates {
+                        updates.on_batch(batch);
+                    }
                 }
                 SectorEffect::BatchRefused {
                     host,
@@ -246,6 +264,11 @@ impl SectorCoordinator {
             self.next_update = now.plus_us(DELTA_EVERY_US);
             actions.push(CoordinatorAction::GossipDelta(delta));
         }
+        if let Some(updates) = &mut self.member_updates
+            && let Some(update) = updates.poll(state, now)
+        {
+            actions.push(CoordinatorAction::UpdateMembers(update));
+        }
 
         let conflicts = state.conflicts().counts();
         if conflicts != self.published_conflicts {
@@ -278,11 +301,14 @@ impl SectorCoordinator {
     pub fn next_wakeup(&self, state: &SectorState, now: MeshTimeUs) -> Option<MeshTimeUs> {
         self.term?;
         let delta_due = (state.applied() > self.published).then_some(self.next_update);
+        let updates = self.member_updates.as_ref();
+        let update_due = updates.and_then(|updates| updates.next_wakeup(state, now));
         let ask_full_due = (!self.ask_full.is_empty()).then_some(now);
         let others = [
             self.lease_manager.next_wakeup(state.leases(), now),
             self.batches_due(state, now),
             delta_due,
+            update_due,
             ask_full_due,
         ];
         others

@@ -36,16 +36,22 @@ pub struct SectorDelta {
 impl SectorDelta {
     /// Returns the changes in `state` after `from`.
     pub fn of(state: &SectorState, from: FencingToken) -> Self {
+        let batches = state.batches().since(from);
+        let batches = batches.iter().map(|batch| (**batch).clone()).collect();
+        Self::with_batches(state, from, batches)
+    }
+
+    /// Like [`Self::of`], but with the caller's choice of batches.
+    pub(super) fn with_batches(
+        state: &SectorState,
+        from: FencingToken,
+        batches: Vec<CommittedBatch>,
+    ) -> Self {
         Self {
             sector: state.sector(),
             from,
             to: state.applied(),
-            batches: state
-                .batches()
-                .since(from)
-                .iter()
-                .map(|batch| (**batch).clone())
-                .collect(),
+            batches,
             leases: state
                 .leases()
                 .iter()

@@ -16,8 +16,9 @@ pub const LEAD_SILENT_AFTER_US: i64 = 2_500_000;
 /// one cluster lead failover, during which heartbeats are not forwarded.
 pub const CANDIDATE_SILENT_AFTER_US: i64 = 20_000_000;
 /// Batching window for lease renewals. Leases due within this window are renewed early, so one log
-/// entry renews all of a sector's leases.
-const RENEW_WITH_US: i64 = 1_000_000;
+/// entry renews all of a sector's leases. With less than half the renewal interval, two leases could
+/// alternate forever.
+const RENEW_WITH_US: i64 = LEASE_RENEW_US / 2;
 /// Time after which an uncommitted lease grant is proposed again.
 const REPROPOSE_AFTER_US: i64 = 1_000_000;
 
@@ -335,6 +336,30 @@ mod tests {
     use mesh30k_ledger::types::SectorId;
 
     use super::*;
+
+    #[test]
+    fn leases_granted_at_any_times_are_soon_renewed_together() {
+        for offset_us in (0..LEASE_RENEW_US).step_by(100_000) {
+            let mut manager = LeaseManager::new();
+            let mut leases = LeaseTable::new();
+            let mut last_grants = 0;
+            for now in (0..4 * LEASE_RENEW_US).step_by(100_000).map(MeshTimeUs) {
+                let sector = SectorId(0);
+                let clusters = (0..if now.0 < offset_us { 1 } else { 2 })
+                    .map(|index| (ClusterId { sector, index }, [(NodeId(1), 1)].into()));
+                manager.set_members(clusters.collect(), BTreeSet::new(), now);
+                manager.on_seen(NodeId(1), now);
+
+                let grants = manager.decide(&leases, now);
+                for grant in &grants {
+                    let position = FencingToken::new(1, now.0.unsigned_abs());
+                    leases.grant(position, *grant).unwrap();
+                    last_grants = grants.len();
+                }
+            }
+            assert_eq!(last_grants, 2, "offset {offset_us}");
+        }
+    }
 
     #[test]
     fn only_candidates_are_recorded_as_seen() {

@@ -5,7 +5,8 @@
 //!
 //! - [`SectorState`] is the deterministic state machine that every voter builds from the log.
 //! - [`SectorCoordinator`] runs at the leader. It proposes entries and publishes summaries and
-//!   deltas ([`SectorDelta`]) for nodes outside the group.
+//!   deltas ([`SectorDelta`]) for nodes outside the group. The members of a private mesh get a
+//!   [`MemberUpdate`] instead, which leaves out routine heartbeats.
 //! - [`LeaseManager`] selects a lead and a deputy for each cluster, and [`LeaseTable`] holds the
 //!   committed [`Lease`]s.
 //! - [`SectorFeed`] is the part of the state that an ordinary node polls from the hub that
@@ -27,6 +28,7 @@ mod feed;
 mod hub_rotation;
 mod lease;
 mod lease_manager;
+mod member_updates;
 mod offline_log;
 mod period_digests;
 mod state;
@@ -48,6 +50,7 @@ pub use lease::{
     Tenure,
 };
 pub use lease_manager::{CANDIDATE_SILENT_AFTER_US, LEAD_SILENT_AFTER_US, LeaseManager};
+pub use member_updates::MemberUpdate;
 pub use offline_log::{OfflineChanges, OfflineLog};
 pub use period_digests::{
     DIGESTS_KEPT, PeriodDigest, PeriodDigestError, PeriodDigests, end_of_period, registry_root,

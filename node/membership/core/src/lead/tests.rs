@@ -413,6 +413,7 @@ fn reader_follows_coordinator_deltas() {
                 }
                 CoordinatorAction::GossipSummary(_) => summaries += 1,
                 CoordinatorAction::AskFull { .. } => panic!("nothing is missing"),
+                CoordinatorAction::UpdateMembers(_) => panic!("the mesh is not private"),
             }
         }
         now = now.max(coordinator.next_wakeup(&state, now).unwrap());
@@ -463,8 +464,10 @@ fn only_routine_heartbeats_wait_for_the_lease_renewal() {
     let drifting = entry_seconds(|second| (BatchKind::Full, 1_000 + u64::from(second)));
     assert_eq!(drifting, [0, 3, 6, 9]);
 
-    let jumping = entry_seconds(|second| (BatchKind::Full, if second < 4 { 1_000 } else { 5_000 }));
-    assert_eq!(jumping, [0, 3, 4, 6, 9]);
+    let jumping_to =
+        |z_us| entry_seconds(|second| (BatchKind::Full, if second < 4 { 1_000 } else { z_us }));
+    assert_eq!(jumping_to(25_000), [0, 3, 4, 6, 9]);
+    assert_eq!(jumping_to(5_000), [0, 3, 6, 9], "the jitter of a link");
 
     let restarting = entry_seconds(|second| match second {
         4 => (BatchKind::Leave, 0),

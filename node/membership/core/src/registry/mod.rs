@@ -19,11 +19,15 @@
 //!
 //! Nodes with the same committed batches and the same ledger state have the same registry. A host
 //! can report only on agents that are registered to it.
+//!
+//! A member of a private mesh gets only the batches that report a change, and [`LiveHosts`] in place
+//! of the others.
 
 mod breadth;
 mod direct;
 mod find;
 mod history;
+mod live_hosts;
 mod membership;
 mod name_filter;
 mod ranking;
@@ -44,6 +48,7 @@ pub use breadth::{Breadth, Shortage};
 pub use direct::DirectReports;
 pub use find::{Query, SortKey};
 pub use history::{HISTORY_BYTES, HISTORY_STEP_US, History, Period, Resolution, Trend};
+pub use live_hosts::LiveHosts;
 pub use mesh30k_ledger::types::Capabilities;
 pub use name_filter::NameFilter;
 pub use record::{AgentRegistration, Record};

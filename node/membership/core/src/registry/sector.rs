@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
+use mesh30k_types::time::MeshTimeUs;
+use mesh30k_types::wire::Hlc;
 
 use super::membership::Membership;
 use super::rankings::Rankings;
 use super::row::Row;
 use super::view::{HostHeartbeat, SectorView};
-use super::{AgentRegistration, Record};
+use super::{AgentRegistration, LiveHosts, Record};
 use crate::agent_state::AgentState;
 use crate::conflict::Quarantine;
 use crate::fencing::FencingToken;
@@ -42,6 +44,10 @@ pub struct Registry {
     registrations: BTreeMap<AgentId, AgentRegistration>,
     registrations_of: BTreeMap<NodeId, BTreeSet<AgentId>>,
     batches: BatchStore,
+    /// The position up to which no batch was left out.
+    complete: FencingToken,
+    /// Lower bounds on the times of the hosts' newest heartbeats, from [`LiveHosts`].
+    heard: BTreeMap<NodeId, MeshTimeUs>,
     quarantine: Quarantine,
     view: Arc<SectorView>,
 }
@@ -53,6 +59,8 @@ impl Registry {
             registrations: BTreeMap::new(),
             registrations_of: BTreeMap::new(),
             batches: BatchStore::new(),
+            complete: FencingToken::NONE,
+            heard: BTreeMap::new(),
             quarantine: Quarantine::default(),
             view: Arc::new(SectorView::empty(sector)),
         }
@@ -63,9 +71,15 @@ impl Registry {
         &self.view
     }
 
-    /// Returns the log position up to which the registry is complete.
+    /// Returns the log position that the registry has reached.
     pub fn version(&self) -> FencingToken {
         self.view.version
+    }
+
+    /// Returns the log position up to which the registry has all batches. It is behind
+    /// [`Self::version`] only after [`Self::follow_changes`].
+    pub const fn complete(&self) -> FencingToken {
+        self.complete
     }
 
     /// Returns the underlying batch store.
@@ -92,6 +106,8 @@ impl Registry {
                 .or_default()
                 .insert(registration.agent);
         }
+        self.heard
+            .retain(|host, _| self.registrations_of.contains_key(host));
         self.view = Arc::new(self.rebuilt(self.view.version));
     }
 
@@ -133,6 +149,7 @@ impl Registry {
                 Err(error) => refused.push(error),
             }
         }
+        self.complete = self.complete.max(position);
         self.refresh(position, &touched);
         refused
     }
@@ -150,28 +167,97 @@ impl Registry {
         (from, to): (FencingToken, FencingToken),
         batches: impl IntoIterator<Item = (FencingToken, VerifiedBatch)>,
     ) -> Result<(), RegistryError> {
+        self.check_start(sector, from, self.complete)?;
+
+        let mut touched = Touched::new();
+        let result = self.store(to, batches, &mut touched);
+        if result.is_ok() {
+            self.complete = self.complete.max(to);
+        }
+        self.refresh(self.complete, &touched);
+        result
+    }
+
+    /// Applies a `MemberUpdate` for the log range `(from, to]`, in which `live` replaces the batches
+    /// that were left out. An update that ends before the current position is ignored.
+    ///
+    /// # Errors
+    /// Fails like [`Self::follow`]. After a gap, request a delta from [`Self::complete`].
+    pub fn follow_changes(
+        &mut self,
+        sector: SectorId,
+        (from, to): (FencingToken, FencingToken),
+        batches: impl IntoIterator<Item = (FencingToken, VerifiedBatch)>,
+        live: Option<&LiveHosts>,
+    ) -> Result<(), RegistryError> {
+        let version = self.view.version;
+        self.check_start(sector, from, version)?;
+        if to < version {
+            return Ok(());
+        }
+
+        let mut touched = Touched::new();
+        let result = self.store(to, batches, &mut touched);
+        if let Some(live) = live {
+            self.hear(live, &mut touched);
+        }
+        self.refresh(if result.is_ok() { to } else { version }, &touched);
+        result
+    }
+
+    fn check_start(
+        &self,
+        sector: SectorId,
+        from: FencingToken,
+        have: FencingToken,
+    ) -> Result<(), RegistryError> {
         if sector != self.view.sector {
             return Err(RegistryError::WrongSector {
                 found: sector,
                 expected: self.view.sector,
             });
         }
-        let have = self.view.version;
         if from > have {
             return Err(RegistryError::Gap { from, have });
         }
+        Ok(())
+    }
 
-        let mut touched = Touched::new();
+    /// Stores the batches of a delta that ends at `to`.
+    fn store(
+        &mut self,
+        to: FencingToken,
+        batches: impl IntoIterator<Item = (FencingToken, VerifiedBatch)>,
+        touched: &mut Touched,
+    ) -> Result<(), RegistryError> {
         let mut result = Ok(());
         for (position, batch) in batches {
             match self.batches.put_replicated(position, batch) {
-                Ok(committed) => touch(&mut touched, &committed.signed.batch),
+                Ok(committed) => touch(touched, &committed.signed.batch),
                 Err(StoreError::Stale { .. }) => {}
                 Err(error) => result = Err(error.into()),
             }
         }
-        self.refresh(if result.is_ok() { to } else { have }, &touched);
+
+        // The delta has these hosts' newest heartbeats, unless it comes from a voter that lags.
+        if to >= self.view.version {
+            self.heard.retain(|host, _| !touched.contains_key(host));
+        }
         result
+    }
+
+    fn hear(&mut self, live: &LiveHosts, touched: &mut Touched) {
+        for host in self.registrations_of.keys().copied() {
+            if let Some(known) = self.heartbeat_of(host)
+                && let Some(heard) = live.heard(host, known.last_heartbeat.wall)
+                && heard != known.last_heartbeat.wall
+            {
+                self.heard.insert(host, heard);
+                touched
+                    .entry(host)
+                    .or_insert_with(|| Touch::Agents(BTreeSet::new()));
+            }
+        }
     }
 
     /// Returns the stored batches committed after `from`, for sending to other nodes.
@@ -277,9 +363,13 @@ impl Registry {
     fn heartbeat_of(&self, host: NodeId) -> Option<HostHeartbeat> {
         let newest = &self.batches.newest(host)?.batch;
         let left = newest.kind == BatchKind::Leave;
+        let last_heartbeat = match self.heard.get(&host) {
+            Some(&wall) => Hlc { wall, logical: 0 },
+            None => newest.sent,
+        };
         Some(HostHeartbeat {
             sequence: newest.sequence,
-            last_heartbeat: newest.sent,
+            last_heartbeat,
             left,
         })
     }

@@ -25,7 +25,8 @@ pub const AGENT_OFFLINE_AFTER_US: i64 = 30_000_000;
 pub struct HostHeartbeat {
     /// Sequence number of the host's newest committed batch.
     pub sequence: u64,
-    /// Timestamp of the host's newest committed batch.
+    /// Timestamp of the host's newest committed batch. On a member of a private mesh, it is only a
+    /// lower bound while the host's heartbeats are on time.
     pub last_heartbeat: Hlc,
     /// Set if the host announced a graceful shutdown.
     pub left: bool,

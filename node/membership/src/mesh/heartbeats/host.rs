@@ -20,9 +20,11 @@ use crate::sectors::{SectorHandle, assigned_cluster};
 
 /// Interval for sampling the agents. Large changes are sent immediately, and the rest every five
 /// seconds.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Sampling interval until the first batch is committed, so that a new node becomes known quickly.
-const FAST_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A sample's cost grows with the agents, so a host with more than `FEW_AGENTS` samples less often
+/// once its first batch is committed.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const FEW_AGENTS: usize = 256;
 /// Number of iterations after which an uncommitted first batch is resent. A new cluster may have no
 /// lead yet.
 const RESEND_AFTER_POLLS: u32 = 4;
@@ -78,10 +80,10 @@ pub(in crate::mesh) async fn run(
     let mut changes = host.sectors.changes().subscribe();
     while !host.sectors.is_retired() {
         host.tick();
-        let every = if host.is_uncommitted() {
-            FAST_POLL_INTERVAL
-        } else {
+        let every = if host.is_uncommitted() || host.agents() <= FEW_AGENTS {
             POLL_INTERVAL
+        } else {
+            SLOW_POLL_INTERVAL
         };
         tokio::select! {
             () = stop.cancelled() => break,
@@ -103,6 +105,11 @@ impl Host {
         self.heartbeats
             .values()
             .any(|heartbeat| heartbeat.committed == 0)
+    }
+
+    fn agents(&self) -> usize {
+        let sectors = self.heartbeats.values();
+        sectors.map(|heartbeat| heartbeat.agents.len()).sum()
     }
 
     fn on_signal(&mut self, signal: HostSignal) {

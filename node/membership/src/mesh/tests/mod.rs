@@ -12,6 +12,7 @@ use mesh30k_ledger::features::freeze::FreezeCommandError;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId, TimeMs};
+use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::conflict::Quarantine;
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::freeze::orders::closes_at;
@@ -225,6 +226,43 @@ async fn read_only_voter_of_private_mesh_keeps_its_registry_current() {
             version > voter_state.lock().state.applied()
         },
     )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_gets_changes_but_no_routine_heartbeats_across_a_failover() {
+    let mut world = World::new(5, 5);
+    world.is_membership_closed = true;
+    let mut nodes = world.start().await;
+    let patience = Duration::from_secs(60);
+    let first = formed(&nodes).await.0.handle().me();
+    let reader = nodes.pop().unwrap();
+    let host = nodes.pop().unwrap();
+    let registry = reader.handle().sectors().registry();
+    let host_id = host.handle().me();
+    let agent = host.reports.lock()[0].agent;
+    let state = || registry.snapshot().state(agent, reader.handle().now());
+
+    host.reports.lock()[0].state = AgentState::Frozen;
+    until("the reader sees the freeze", patience, || {
+        state() == Some(AgentState::Frozen)
+    })
+    .await;
+
+    // The host learns of its commits, although nobody gets the heartbeats themselves.
+    until("a heartbeat is left out", patience, || {
+        let own = host.handle().sectors().registry();
+        let stored = own.view(SECTOR).host(host_id).map(|it| it.sequence);
+        stored.is_some_and(|stored| stored < own.committed(SECTOR, host_id))
+    })
+    .await;
+
+    let position = nodes.iter().position(|node| node.handle().me() == first);
+    nodes.remove(position.unwrap()).crash().await;
+    host.reports.lock()[0].state = AgentState::Active;
+    until("the next coordinator sends the thaw", patience, || {
+        state() == Some(AgentState::Active)
+    })
     .await;
 }
 

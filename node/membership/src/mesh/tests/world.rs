@@ -26,8 +26,8 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{MemoryState, StateError};
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{
-    AccountId, AgentClass, AgentId, Capabilities, ChainId, Epoch, Hash, NodeId, PERIOD_MS, Region,
-    Round, SectorId, TimeMs, TxId, Uftns, period_of,
+    AccountId, AgentClass, Capabilities, ChainId, Epoch, Hash, NodeId, PERIOD_MS, Region, Round,
+    SectorId, TimeMs, TxId, Uftns, period_of,
 };
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::{Config, Control, Event, Events, TransportKind, keypair_from_seed, spawn};
@@ -48,15 +48,9 @@ use crate::mesh_ledger::{MeshLedger, SafetyState};
 /// Number of agents per host.
 pub(super) const AGENTS_EACH: usize = 3;
 
-struct Unmeasured(Vec<AgentId>);
-
-impl AgentReports for Unmeasured {
+impl AgentReports for Mutex<Vec<AgentReport>> {
     fn reports(&self) -> Vec<AgentReport> {
-        self.0
-            .iter()
-            .copied()
-            .map(AgentReport::unmeasured)
-            .collect()
+        self.lock().clone()
     }
 }
 
@@ -403,6 +397,8 @@ pub(super) struct TestNode {
     roster: SharedRoster,
     mesh: Arc<MeshService>,
     events: JoinHandle<()>,
+    /// What the node reports about its agents.
+    pub(super) reports: Arc<Mutex<Vec<AgentReport>>>,
     is_left_behind: Arc<AtomicBool>,
 }
 
@@ -439,7 +435,12 @@ impl TestNode {
                 raft::serve(inbox, rule, groups.clone(), roster.clone()),
             );
         }
-        let agents = roster.load().hosted_by(me).map(|agent| agent.id).collect();
+        let reports = roster
+            .load()
+            .hosted_by(me)
+            .map(|agent| AgentReport::unmeasured(agent.id))
+            .collect();
+        let reports = Arc::new(Mutex::new(reports));
         let is_left_behind = Arc::new(AtomicBool::new(false));
         let told = Arc::clone(&is_left_behind);
         let mesh = MeshService::start(MeshParts {
@@ -449,7 +450,7 @@ impl TestNode {
             roster: roster.clone(),
             groups: groups.clone(),
             ledger: Arc::<TestLedger>::clone(ledger),
-            reports: Arc::new(Unmeasured(agents)),
+            reports: Arc::<Mutex<_>>::clone(&reports),
             sli_store: crate::sectors::SliStore::default(),
             is_left_behind: Arc::new(move || told.load(Ordering::Relaxed)),
             metrics: Metrics::new().unwrap(),
@@ -463,6 +464,7 @@ impl TestNode {
             roster,
             mesh,
             events,
+            reports,
             is_left_behind,
         }
     }
