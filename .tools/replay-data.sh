@@ -5,7 +5,7 @@
 #                                    churn-tor, workload-azure-llm, workload-cluster, carbon-hourly-us, carbon-annual-owid,
 #                                    carbon-annual-electricitymaps, countries and governance-daostack
 #
-# Output: testnet/emulator/data/{seattle,planetlab,cities,aws}.csv.gz, testnet/sim/data/{churn,arrivals}.csv.gz,
+# Output: testnet/emulator/data/{seattle,planetlab,cities,aws}.csv.gz, testnet/sim/data/{churn,arrivals,cities,pings}.csv.gz,
 # ledger/data/{carbon_intensity,countries}.csv, ledger/odbl/data/zones.csv, ledger/tests/data/daostack.csv.gz,
 # testnet/data/{carbon_hourly_us,churn,llm_requests,cluster_jobs}.csv.gz. Formats, sources and licences: see the README.md next to each.
 # A sample takes every k-th row in source order, so it favours no kind of link.
@@ -62,6 +62,21 @@ cities() {
     gzip -dc "$from/latency-cities/pairs.csv.gz" |
         awk -F, 'NR > 1 && $1 != $2 { gsub(/ /, "_"); print "cities-" $1 ">" $2 ",rtt_ms_stats," $4 "," $5 "," $6 "," $7 }' |
         every_kth "$city_pairs"
+}
+
+# Each city with its country and continent. The source has one Eurasia, so the UN's regions split it.
+city_places() {
+    echo "city,country,continent"
+    awk -F, '
+        NR == FNR { if ($0 ~ /,Europe,/) in_europe[$1] = 1; next }
+        FNR > 1 { print $1 "," $2 "," ($3 != "Eurasia" ? $3 : $2 in in_europe ? "Europe" : "Asia") }' \
+        "$from/countries/countries.csv" "$from/latency-cities/cities.csv"
+}
+
+# The simulator needs a round trip between any two cities, so keep every pair.
+city_pings() {
+    echo "from,to,avg_ms,min_ms,max_ms"
+    gzip -dc "$from/latency-cities/pairs.csv.gz" | awk -F, 'NR > 1 && $1 != $2 { print $1 "," $2 "," $4 "," $5 "," $6 }'
 }
 
 # Latencies between and within regions. The set is small, so keep all of it.
@@ -135,6 +150,8 @@ cities | gzip -9n >"$root/testnet/emulator/data/cities.csv.gz"
 aws | gzip -9n >"$root/testnet/emulator/data/aws.csv.gz"
 churn | gzip -9n >"$root/testnet/sim/data/churn.csv.gz"
 arrival_gaps | gzip -9n >"$root/testnet/sim/data/arrivals.csv.gz"
+city_places | gzip -9n >"$root/testnet/sim/data/cities.csv.gz"
+city_pings | gzip -9n >"$root/testnet/sim/data/pings.csv.gz"
 carbon_intensity >"$root/ledger/data/carbon_intensity.csv"
 countries >"$root/ledger/data/countries.csv"
 zones >"$root/ledger/odbl/data/zones.csv"

@@ -3,6 +3,7 @@
 //! | module | measures | baseline |
 //! |---|---|---|
 //! | [`arrival`] | how close to a target time agents act (simulated) | simpler scheduling strategies |
+//! | [`cascade`] | how soon a sender knows that 30,000 programs are ready (simulated) | other placements |
 //! | [`drafts`] | how many plans that a small model drafts are valid and right | |
 //! | [`freeze`] | how fast a freeze reaches all nodes (simulated) | |
 //! | [`ledger`] | replicated writes, transfers, failover, catch-up | etcd |
@@ -25,6 +26,7 @@
 
 pub mod arrival;
 mod baseline_server;
+pub mod cascade;
 pub mod chart;
 pub mod council;
 pub mod drafts;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{Args, Parser, Subcommand};
 use mesh30k_bench::arrival::command::{self as arrival, ArrivalOptions};
+use mesh30k_bench::cascade::CascadeArgs;
 use mesh30k_bench::chart::ChartArgs;
 use mesh30k_bench::council::CouncilArgs;
 use mesh30k_bench::drafts::DraftsArgs;
@@ -56,6 +57,11 @@ enum Bench {
         mesh30k-bench sim --scenario liars --seed 7 --explain\n  \
         mesh30k-bench sim --delays rtt_ms_slices.csv.gz --json")]
     Sim(SimArgs),
+    /// Simulate how soon a sender knows that 95 % of a network's programs are ready and have acted.
+    #[command(after_help = "Examples:\n  \
+        mesh30k-bench cascade\n  \
+        mesh30k-bench cascade --nodes 3000 --try continent-sectors,continent-hubs")]
+    Cascade(CascadeArgs),
     /// Replay a month of recorded work through the ledger, with and without green placement and
     /// deferral.
     #[command(after_help = "Examples:\n  mesh30k-bench replay --plot month.svg\n  \
@@ -229,6 +235,7 @@ impl Bench {
             Self::Registry(args) => args.run(json),
             Self::Arrival(args) => arrival::run(&args.options(json)),
             Self::Sim(args) => sim::run(&args, json),
+            Self::Cascade(args) => args.run(json),
             Self::Replay(args) => args.run(json),
             Self::Deferral(args) => args.run(json),
             Self::Freeze(args) => {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::Scope;
 use serde::Serialize;
 
-use crate::config::{SimConfig, SimError};
+use crate::config::{SimConfig, SimError, Workload};
 use crate::strategy::StrategyKind;
 use crate::world;
 
@@ -50,7 +50,7 @@ pub fn run_cascades(
 ) -> Result<CascadeReport, SimError> {
     config.check()?;
     let config = SimConfig {
-        at_once: true,
+        workload: Workload::Immediate,
         ..config.clone()
     };
     // Use the throw strategy with a target time in the past. Each cluster lead then forwards the
@@ -93,7 +93,7 @@ pub(crate) struct CascadeRecorder {
 }
 
 /// Sentinel for a message that never arrived.
-const NEVER: i64 = i64::MAX;
+pub(crate) const NEVER: i64 = i64::MAX;
 
 impl CascadeRecorder {
     /// Records that the orchestrator dispatched an event.
@@ -182,7 +182,7 @@ impl CascadeRecorder {
 }
 
 impl Latency {
-    fn of(mut taken_us: Vec<i64>) -> Self {
+    pub(crate) fn of(mut taken_us: Vec<i64>) -> Self {
         taken_us.sort_unstable();
         let rank = |permille: usize| {
             let at = (taken_us.len() * permille).div_ceil(1_000).checked_sub(1)?;

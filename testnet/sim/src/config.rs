@@ -5,26 +5,35 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use mesh30k_emulator::{Replay, ReplayError};
+use mesh30k_ledger::execute::BlockError;
+use mesh30k_ledger::genesis::GenesisError;
+use mesh30k_ledger::rejection::Rejection;
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::ChainIdError;
 use serde::{Serialize, Serializer};
 use thiserror::Error;
 
 use crate::delays::DelayFileError;
+use crate::design::Design;
 use crate::strategy::StrategyKind;
 
 /// Maximum number of agents.
 pub const MAX_AGENTS: u32 = 1_000_000;
+/// Maximum number of agents if each has its own host. The ledger's time to place a host grows with
+/// the number of sectors.
+pub const MAX_NODES: u32 = 100_000;
 /// Maximum number of events per run.
 pub const MAX_WAVES: u32 = 1_000;
 
-/// The fault model and the source of last-hop delays.
+/// The fault model. In every scenario, links have the recorded delays between cities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// The default model: asymmetric paths, queueing, congestion, route changes, latency spikes,
     /// packet loss, cold starts, pauses, dead agents, stalled cluster leads, timer granularity,
     /// clock steps and time service errors.
     Mixed,
-    /// Uses measured last-hop delays. Churn, event intervals and event weights come from traces.
+    /// Replays recorded jitter on the last hop, instead of modelling it. Churn, event intervals and
+    /// event weights come from traces.
     Replayed,
     /// Like `Mixed`, but 10 % of cluster leads report a time that is off by 200 ms.
     Liars,
@@ -46,7 +55,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// Returns whether the last-hop delays, the churn and the events come from traces.
+    /// Returns whether the last hop's jitter, the churn and the events come from traces.
     pub const fn is_replayed(self) -> bool {
         matches!(self, Self::Replayed) || self.has_hubs()
     }
@@ -114,6 +123,17 @@ pub enum InjectedBug {
     Overspending,
 }
 
+/// What the agents are, and what they do in an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// Emulated agents, which their cluster leads measure and schedule.
+    Emulated,
+    /// Emulated agents, with no lead time and no work. This measures the delivery tree alone.
+    Immediate,
+    /// Attached programs, which prepare as soon as their host has the event.
+    Programs,
+}
+
 /// Configuration of a simulation run. The same configuration always gives the same trace.
 #[derive(Clone, Debug)]
 pub struct SimConfig {
@@ -129,7 +149,7 @@ pub struct SimConfig {
     /// Target probability that an agent has finished its work by the target time. `None` uses each
     /// strategy's default.
     pub target_p: Option<f64>,
-    /// Last-hop delays for [`Scenario::Replayed`]; `None` uses the embedded data.
+    /// Last-hop delays by agent class for [`Scenario::Replayed`]; `None` uses the cities' delays.
     pub replay: Option<Arc<Replay>>,
     /// Time from startup to the first event, in microseconds.
     pub warm_up_us: i64,
@@ -142,9 +162,11 @@ pub struct SimConfig {
     /// Lead time (from dispatch to the target time), in microseconds. The default is 10 seconds,
     /// which is also the maximum.
     pub lead_us: Option<i64>,
-    /// Whether to send events immediately, with no lead time and no work. This measures the latency
-    /// of the delivery tree alone.
-    pub at_once: bool,
+    pub workload: Workload,
+    /// The alternative designs to try. Without any, the mesh is the product's.
+    pub designs: Vec<Design>,
+    /// Whether agents of class E run on personal devices. If not, all nodes are servers.
+    pub has_devices: bool,
     /// A bug to inject.
     pub injected_bug: Option<InjectedBug>,
     /// Number of threads. Each strategy runs on a single thread.
@@ -167,7 +189,9 @@ impl Default for SimConfig {
             fault_factor: 1.0,
             effects_every: 0,
             lead_us: None,
-            at_once: false,
+            workload: Workload::Emulated,
+            designs: Vec::new(),
+            has_devices: true,
             injected_bug: None,
             threads: 1,
         }
@@ -197,10 +221,20 @@ impl SimConfig {
         }
     }
 
+    /// Returns whether the churn and the events come from traces.
+    pub(crate) fn uses_traces(&self) -> bool {
+        self.scenario.is_replayed() && self.workload != Workload::Programs
+    }
+
     /// Validates the configuration.
     pub fn check(&self) -> Result<(), SimError> {
+        let most_agents = if self.scenario.has_hubs() {
+            MAX_NODES
+        } else {
+            MAX_AGENTS
+        };
         for (field, value, limit) in [
-            ("agents", self.agents, MAX_AGENTS),
+            ("agents", self.agents, most_agents),
             ("waves", self.waves, MAX_WAVES),
         ] {
             if value == 0 || value > limit {
@@ -239,6 +273,21 @@ pub enum SimError {
         "unknown strategy {0:?}; expected one of: first_draft, learned_throw, hold, hold_hedge"
     )]
     Strategy(String),
+    /// The design name is unknown.
+    #[error("unknown design {0:?}; expected one of: {names}", names = Design::ALL.map(Design::name).join(", "))]
+    Design(String),
+    /// The simulated network's genesis is invalid.
+    #[error("invalid genesis for the simulated network")]
+    Genesis(#[from] GenesisError),
+    /// The ledger cannot execute a block of registrations.
+    #[error("the ledger rejected a block of the simulated network")]
+    Block(#[from] Box<BlockError>),
+    /// The ledger rejected a simulated host.
+    #[error("the ledger rejected a simulated host: {0}")]
+    Registration(Box<Rejection>),
+    /// The simulated network's ledger is unreadable.
+    #[error("cannot read the ledger of the simulated network")]
+    State(#[from] StateError),
     /// A delay file is invalid.
     #[error(transparent)]
     Delays(#[from] DelayFileError),

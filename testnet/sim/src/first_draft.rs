@@ -5,6 +5,8 @@
 //! agent's class. The baseline runs with the same links, faults and events as the other strategies.
 //! It builds no statistical model, so it needs no state machine.
 
+use std::sync::Arc;
+
 use mesh30k_arrival_core::delay::kappa;
 use mesh30k_arrival_core::hosted::{AgentEnvironment, Environment, HostedAgent};
 use mesh30k_ledger::types::AgentClass;
@@ -21,7 +23,7 @@ use crate::schedule::{self, AHEAD_US};
 use crate::strategy::StrategyKind;
 use crate::tally::Counts;
 use crate::truth::SlotResult;
-use crate::world::{Machine, START_US, environment, links, rostered_at};
+use crate::world::{Machine, START_US, environment, lead_links, rostered_at, sector_links};
 
 /// Safety margin added to the lead time. Zero gives the baseline its best result. With a margin of
 /// 50 ms, almost no agent is within 10 ms of T.
@@ -44,9 +46,11 @@ const fn base_us(class: AgentClass) -> f64 {
 /// Runs the baseline strategy on all events.
 pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
     let plans = schedule::waves(config, START_US)?;
-    let layout = Layout::new(config.agents);
-    let environment: SimEnvironment = environment(config, &plans)?;
-    let churn = if config.scenario.is_replayed() {
+    let layout = Arc::new(Layout::new(config)?);
+    let environment: SimEnvironment = environment(config, &layout, &plans);
+    let sector_links = sector_links(config.seed, &layout, 0);
+    let lead_links = lead_links(config.seed, &layout);
+    let churn = if config.uses_traces() {
         Some(Churn::embedded()?)
     } else {
         None
@@ -77,8 +81,8 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
             agent_env: environment.agent_env(START_US, &spec),
             class: link.class,
             ways: [
-                links(config.seed, Machine::Coordinator(layout.sector_of(lead))),
-                links(config.seed, Machine::Lead(lead)),
+                sector_links[layout.sector_of(lead) as usize].clone(),
+                lead_links[lead as usize].clone(),
             ],
             lead: Draws::new(config.seed, Machine::Lead(lead).owner()),
             stall_share: (lead_stall::SHARE * config.fault_factor).min(0.9),
@@ -160,9 +164,8 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
 struct Thrown {
     agent_env: SimAgentEnvironment,
     class: AgentClass,
-    /// The `(downlink, uplink)` pairs of two hops: orchestrator to coordinator, then coordinator to
-    /// cluster lead.
-    ways: [(TreeLink, TreeLink); 2],
+    /// The links from the orchestrator to the coordinator, and from there to the cluster lead.
+    ways: [TreeLink; 2],
     lead: Draws,
     stall_share: f64,
     rtt_us: i64,
@@ -192,8 +195,8 @@ impl Thrown {
             self.agent_env.forward_us(ping_us),
             self.agent_env.return_us(ping_us),
         ) {
-            let tree_us: f64 = self.ways.iter().map(|(down, _)| down.floor_us()).sum();
-            self.rtt_us = out_us + back_us + (2.0 * tree_us) as i64;
+            let tree_us: i64 = self.ways.iter().map(TreeLink::min_rtt_us).sum();
+            self.rtt_us = out_us + back_us + tree_us;
         }
 
         let ahead_us =
@@ -203,7 +206,7 @@ impl Thrown {
         let at_lead_us = self
             .ways
             .iter_mut()
-            .fold(root_us, |at_us, (down, _)| down.arrival_us(at_us));
+            .fold(root_us, |at_us, link| link.down_us(at_us));
         let sent_us =
             lead_stall::end_us(self.lead, self.stall_share, at_lead_us).unwrap_or(at_lead_us);
         let received_us = sent_us + self.agent_env.forward_us(sent_us)?;
@@ -220,7 +223,7 @@ impl Thrown {
             self.ways
                 .iter_mut()
                 .rev()
-                .fold(at_us, |at, (_, up)| up.arrival_us(at))
+                .fold(at_us, |at, link| link.up_us(at))
         });
 
         Some(Outcome {

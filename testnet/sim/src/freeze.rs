@@ -7,13 +7,14 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_emulator::ReplayedLink;
 use mesh30k_ledger::types::AgentClass;
 use serde::Serialize;
 
 use crate::config::{MAX_AGENTS, SimError};
 use crate::environment::draw::{Draws, Label};
 use crate::environment::loss;
-use crate::environment::wide_area::WideArea;
+use crate::environment::wide_area::{Site, WideArea};
 use crate::event_queue::EventQueue;
 use crate::layout::class_of;
 
@@ -73,7 +74,7 @@ pub fn run_freeze(config: &FreezeConfig) -> Result<FreezeReport, SimError> {
     }
 
     let overlay = Overlay::new(config);
-    let delivered = overlay.flood(config, &WideArea::embedded()?);
+    let delivered = overlay.flood(config, WideArea::embedded()?);
     let honest = (0..)
         .zip(delivered)
         .filter(|(node, _)| !overlay.withholding.contains(node));
@@ -220,14 +221,29 @@ impl Overlay {
         delivered
     }
 
+    /// Returns the site of a node. An ordinary node of class E is a personal device.
+    fn site(&self, seed: u64, paths: &WideArea, node: u32) -> Site {
+        let draws = Draws::new(seed, node.into());
+        let site = paths.server(draws);
+        if node >= self.backbone() && class_of(node) == AgentClass::E {
+            return paths.device_at(site, draws);
+        }
+        site
+    }
+
     /// Returns the delay of one copy, including retransmissions. All links of a personal device
-    /// share one path, so a latency spike delays every copy that the device could get.
+    /// replay its delays in step, so a latency spike delays every copy that the device could get.
     fn delay_us(&self, seed: u64, paths: &WideArea, (from, to): (u32, u32), at_us: i64) -> i64 {
-        let device = [to, from]
-            .into_iter()
-            .find(|node| *node >= self.backbone() && class_of(*node) == AgentClass::E);
-        let ends = device.map_or((from, to), |device| (device, device));
-        let way_us = paths.path(seed, ends, device.is_some()).forward_us(at_us);
+        let sender = self.site(seed, paths, from);
+        let receiver = self.site(seed, paths, to);
+        let device = receiver
+            .device
+            .and(Some(to))
+            .or(sender.device.and(Some(from)));
+
+        let (one, other) = device.map_or((from.min(to), from.max(to)), |device| (device, device));
+        let id = 1 << 63 | u64::from(one) << 32 | u64::from(other);
+        let way_us = ReplayedLink::new(paths.rtts_us(sender, receiver), seed, id).forward_us(at_us);
         let share = loss::share(if device.is_some() {
             AgentClass::E
         } else {
@@ -292,7 +308,7 @@ mod tests {
                     ordinary_nodes_forward,
                     ..WITHHELD
                 },
-                &paths,
+                paths,
             );
             eclipsed
                 .iter()

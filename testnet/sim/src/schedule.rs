@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use crate::config::{SimConfig, SimError};
+use crate::config::{SimConfig, SimError, Workload};
 use crate::environment::draw::{Draws, Label};
 use crate::trace::{field, rows};
 
@@ -10,6 +10,8 @@ use crate::trace::{field, rows};
 pub(crate) const AHEAD_US: i64 = 10_000_000;
 /// Minimum interval between immediate cascades, so that each one finishes before the next starts.
 const CASCADE_GAP_US: i64 = 10_000_000;
+/// Interval between events for programs. One event ends before the next sender connects.
+const PROGRAMS_GAP_US: i64 = 40_000_000;
 const ARRIVALS: (&str, &[u8]) = ("arrivals.csv.gz", include_bytes!("../data/arrivals.csv.gz"));
 
 /// One scheduled event for all agents.
@@ -23,7 +25,7 @@ pub(crate) struct WavePlan {
 /// Returns the events of a run that starts at `start_us`, earliest first.
 pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, SimError> {
     let draws = Draws::new(config.seed, u64::MAX);
-    let trace = if config.scenario.is_replayed() {
+    let trace = if config.uses_traces() {
         arrivals()?
     } else {
         &[]
@@ -35,17 +37,18 @@ pub(crate) fn waves(config: &SimConfig, start_us: i64) -> Result<Vec<WavePlan>, 
     for index in 0..config.waves {
         let turn = u64::from(index);
         let (share, weight_milli) = match trace.len() {
-            _ if config.at_once => (1.0, 0),
+            _ if config.workload == Workload::Immediate => (1.0, 0),
+            _ if config.workload == Workload::Programs => (0.0, 0),
             // Without a trace, use Poisson arrivals and weight zero.
             0 => (draws.exponential(Label::Schedule, turn, 1.0), 0),
             len => trace[(offset % len + index as usize) % len],
         };
 
         // Keep events at least 1 ms apart, because an event id is derived from its millisecond.
-        let least_us = if config.at_once {
-            CASCADE_GAP_US
-        } else {
-            1_000
+        let least_us = match config.workload {
+            Workload::Emulated => 1_000,
+            Workload::Immediate => CASCADE_GAP_US,
+            Workload::Programs => PROGRAMS_GAP_US,
         };
         target_us += least_us + (share * config.interval_us as f64) as i64;
 

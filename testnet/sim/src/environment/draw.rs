@@ -22,7 +22,7 @@ pub(crate) enum Label {
     ClockStep,
     LeadStall,
     NodeClock,
-    TreeLink,
+    Sender,
     TreeMessage,
     Churn,
     Liar,

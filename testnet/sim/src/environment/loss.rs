@@ -8,11 +8,14 @@ use super::draw::{Draws, Label};
 const MIN_RTO_US: f64 = 200_000.0;
 const TRIES: u32 = 5;
 
+/// Packet loss rate of a personal device.
+pub(crate) const DEVICE_SHARE: f64 = 0.004;
+
 /// Returns the packet loss rate of an agent class.
 pub(crate) const fn share(class: AgentClass) -> f64 {
     match class {
         AgentClass::A | AgentClass::B | AgentClass::C | AgentClass::D => 0.001,
-        AgentClass::E | AgentClass::F => 0.004,
+        AgentClass::E | AgentClass::F => DEVICE_SHARE,
     }
 }
 

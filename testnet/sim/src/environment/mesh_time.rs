@@ -7,17 +7,14 @@
 
 use mesh30k_arrival_core::clock::{Exchange, TimeSources};
 use mesh30k_emulator::ReplayedLink;
-use mesh30k_ledger::types::{AgentClass, NodeId, TimeMs};
+use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
 
 use super::draw::Draws;
 use super::node_clock;
-use super::wide_area::WideArea;
-use crate::config::SimError;
-use crate::layout::{Layout, class_of};
+use super::wide_area::Site;
+use crate::layout::Layout;
 
-/// Number of clocks that a node measures. It is also the number of hubs per sector.
-const SOURCES: u32 = 3;
 const MEASURED_MS: u64 = 60_000;
 
 /// The error of mesh time at each coordinator, cluster lead and host, in microseconds.
@@ -30,60 +27,63 @@ pub(crate) struct MeshTimeErrors {
 }
 
 impl MeshTimeErrors {
-    /// Synchronises the hubs with the validators, and the cluster leads and hosts with their
-    /// sectors' hubs.
-    pub(crate) fn through_hubs(seed: u64, layout: &Layout) -> Result<Self, SimError> {
-        let paths = WideArea::embedded()?;
-        // Nodes are numbered in this order: validators, hubs, cluster leads, hosts.
-        let follow = |errors_us: &[i64], node: u32, first: u32, is_device: bool| {
-            let source = |other: u32| {
-                (
-                    errors_us[other as usize],
-                    paths.path(seed, (node, other), is_device),
-                )
-            };
-            median_error_us(&(first..first + SOURCES).map(source).collect::<Vec<_>>())
+    /// Synchronises the hubs with the validators, and the hosts with their sectors' hubs. Each
+    /// agent must have its own host.
+    pub(crate) fn through_hubs(seed: u64, layout: &Layout) -> Self {
+        let mut clocks = Clocks {
+            seed,
+            layout,
+            paths: 0,
         };
 
-        let validator =
-            |node: u32| node_clock::error_us(Draws::new(seed, 5 << 40 | u64::from(node)));
-        let mut errors_us: Vec<i64> = (0..SOURCES).map(validator).collect();
-        let first_hub = |sector: u32| SOURCES * (sector + 1);
-        let first_lead = first_hub(layout.sectors);
-        for hub in SOURCES..first_lead {
-            errors_us.push(follow(&errors_us, hub, 0, false));
+        let mut validators = Vec::new();
+        for (node, site) in (0_u64..).zip(&layout.validators) {
+            let error_us = node_clock::error_us(Draws::new(seed, 5 << 40 | node));
+            validators.push((*site, error_us));
         }
 
-        let lead_us = |lead: u32| {
-            follow(
-                &errors_us,
-                first_lead + lead,
-                first_hub(layout.sector_of(lead)),
-                class_of(lead) == AgentClass::E,
-            )
-        };
-        let host_us = |agent: u32| {
-            let hub = first_hub(layout.sector_of(layout.lead_of(agent)));
-            follow(
-                &errors_us,
-                first_lead + layout.leads() + agent,
-                hub,
-                class_of(agent) == AgentClass::E,
-            )
-        };
+        let mut hubs = Vec::new();
+        for sector in &layout.sectors {
+            let sites = sector.hubs.iter();
+            let synchronised = sites.map(|site| (*site, clocks.follow(*site, &validators)));
+            hubs.push(synchronised.collect::<Vec<_>>());
+        }
 
-        let own_hosts = if layout.has_host_per_agent {
-            layout.hosts()
-        } else {
-            0
-        };
-        Ok(Self {
-            coordinators_us: (0..layout.sectors)
-                .map(|sector| errors_us[first_hub(sector) as usize])
+        let mut hosts_us = Vec::new();
+        for (agent, site) in (0..).zip(&layout.hosts) {
+            let sector = layout.sector_of(layout.lead_of(agent));
+            hosts_us.push(clocks.follow(*site, &hubs[sector as usize]));
+        }
+
+        Self {
+            coordinators_us: hubs.iter().map(|hubs| hubs[0].1).collect(),
+            leads_us: (0..layout.leads())
+                .map(|lead| hosts_us[layout.host_of_lead(lead) as usize])
                 .collect(),
-            leads_us: (0..layout.leads()).map(lead_us).collect(),
-            hosts_us: (0..own_hosts).map(host_us).collect(),
-        })
+            hosts_us,
+        }
+    }
+}
+
+/// Synchronises clocks, each over paths with their own asymmetry.
+struct Clocks<'a> {
+    seed: u64,
+    layout: &'a Layout,
+    /// Number of paths so far.
+    paths: u64,
+}
+
+impl Clocks<'_> {
+    /// Returns the error of a node at `site`, given the site and the error of each of its sources.
+    fn follow(&mut self, site: Site, sources: &[(Site, i64)]) -> i64 {
+        let mut clocks = Vec::new();
+        for (source, error_us) in sources {
+            self.paths += 1;
+            let rtts_us = self.layout.wide_area.rtts_us(site, *source);
+            let path = ReplayedLink::new(rtts_us, self.seed, 1 << 63 | self.paths);
+            clocks.push((*error_us, path));
+        }
+        median_error_us(&clocks)
     }
 }
 
@@ -119,10 +119,15 @@ fn median_error_us(clocks: &[(i64, ReplayedLink)]) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Scenario, SimConfig};
 
     #[test]
     fn asymmetric_paths_leave_errors_of_a_few_milliseconds() {
-        let errors = MeshTimeErrors::through_hubs(1, &Layout::new(6_000)).unwrap();
+        let config = SimConfig {
+            scenario: Scenario::Hubs,
+            ..SimConfig::of_size(1_200)
+        };
+        let errors = MeshTimeErrors::through_hubs(1, &Layout::new(&config).unwrap());
         let mut sizes_us: Vec<i64> = errors.leads_us.iter().map(|us| us.abs()).collect();
         sizes_us.sort_unstable();
         assert!(

@@ -1,8 +1,9 @@
 //! Delay and fault models for the agents and nodes of a simulated mesh.
 //!
 //! Each source of delay or failure has its own module. Models are pure functions of counter-based
-//! random numbers, so every strategy sees the same conditions. The distributions follow the
-//! measurements cited in each module; the rates and magnitudes are assumptions.
+//! random numbers, so every strategy sees the same conditions. The delays between cities are
+//! recorded. The faults follow the distributions cited in each module, but their rates and
+//! magnitudes are assumptions.
 
 mod clock;
 mod clock_step;
@@ -37,6 +38,7 @@ use self::draw::{Draws, Label};
 pub(crate) use self::fault::{Fault, FaultLog};
 use self::path::Path;
 use self::queue::Queue;
+use crate::layout::{Layout, position};
 
 /// The faults that affect agents.
 #[derive(Clone, Copy, Debug)]
@@ -53,12 +55,26 @@ pub(crate) struct AgentFaults {
     pub(crate) work: bool,
 }
 
+/// The source of the delays between a cluster lead and its agents.
+#[derive(Clone, Debug)]
+pub(crate) enum LastHops {
+    /// The shortest recorded round trip between their cities, with modelled queueing, spikes and
+    /// loss.
+    Modelled,
+    /// The recorded round trips between their cities.
+    Recorded,
+    /// The user's series, assigned by agent class.
+    Given(Arc<Replay>),
+    /// No delay. The agents are programs on their hosts, and the hosts have links of their own.
+    Local,
+}
+
 /// Creates the environment of each agent.
 #[derive(Clone, Debug)]
 pub(crate) struct SimEnvironment {
     pub(crate) seed: u64,
-    /// Measured last-hop delays; `None` uses the synthetic model.
-    pub(crate) replay: Option<Arc<Replay>>,
+    pub(crate) layout: Arc<Layout>,
+    pub(crate) last_hops: LastHops,
     pub(crate) faults: AgentFaults,
     /// Whether hosts may report a time service. Real hosts do not.
     pub(crate) has_time_services: bool,
@@ -68,6 +84,7 @@ pub(crate) struct SimEnvironment {
 enum LastHop {
     Model(Path, Queue),
     Replayed(ReplayedLink),
+    Local,
 }
 
 /// The environment of one agent.
@@ -92,14 +109,22 @@ impl Environment for SimEnvironment {
     fn agent_env(&self, now_us: i64, agent: &HostedAgent) -> SimAgentEnvironment {
         let id = agent.agent.0;
         let draws = Draws::new(self.seed, id);
-        let way = match &self.replay {
-            Some(replay) => {
+        let wide_area = self.layout.wide_area;
+        let (lead, site) = self.layout.last_hop(position(agent.agent));
+        let way = match &self.last_hops {
+            LastHops::Modelled => {
+                let floor_us = f64::from(wide_area.min_rtt_us(lead, site));
+                let queue = Queue::new(draws, agent.class, floor_us);
+                LastHop::Model(Path::new(draws, floor_us), queue)
+            }
+            LastHops::Recorded => {
+                let rtts_us = wide_area.rtts_us(lead, site);
+                LastHop::Replayed(ReplayedLink::new(rtts_us, self.seed, id))
+            }
+            LastHops::Given(replay) => {
                 LastHop::Replayed(ReplayedLink::seeded(replay, self.seed, id, agent.class))
             }
-            None => {
-                let path = Path::new(draws, agent.class);
-                LastHop::Model(path, Queue::new(draws, agent.class, path.floor_us()))
-            }
+            LastHops::Local => LastHop::Local,
         };
 
         SimAgentEnvironment {
@@ -145,6 +170,7 @@ impl SimAgentEnvironment {
                     link.return_us(at_us)
                 };
             }
+            LastHop::Local => return 0,
             LastHop::Model(path, queue) => (path, queue),
         };
 

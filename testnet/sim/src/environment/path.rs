@@ -1,8 +1,6 @@
 //! Base latency of a network path, without queueing. The round trip is split unevenly between the
 //! two directions, and the route changes occasionally.
 
-use mesh30k_ledger::types::AgentClass;
-
 use super::draw::{Draws, Label, window};
 
 /// Standard deviation of the path asymmetry (0.1 / 1.598). It is calibrated to Liu, GLOBECOM'22: on
@@ -20,17 +18,8 @@ pub(crate) struct Path {
 }
 
 impl Path {
-    /// Creates a path with a log-normal round-trip time. The median is only 8 to 28 ms, depending
-    /// on the class, because cluster leads are close to their agents.
-    pub(crate) fn new(draws: Draws, class: AgentClass) -> Self {
-        let (median_us, sigma) = match class {
-            AgentClass::A => (8_000.0, 0.40),
-            AgentClass::B => (15_000.0, 0.40),
-            AgentClass::C => (18_000.0, 0.40),
-            AgentClass::D => (20_000.0, 0.40),
-            AgentClass::E | AgentClass::F => (28_000.0, 0.50),
-        };
-        let floor_us: f64 = median_us * (sigma * draws.normal(Label::FloorRtt, 0)).exp();
+    /// Creates a path whose default route has a round-trip time of `floor_us`.
+    pub(crate) const fn new(draws: Draws, floor_us: f64) -> Self {
         Self { draws, floor_us }
     }
 
@@ -48,10 +37,5 @@ impl Path {
             + (ASYMMETRY_SIGMA * self.draws.normal(Label::Asymmetry, route)).clamp(-0.3, 0.3) / 2.0;
         let rtt_us = self.floor_us * factor;
         (rtt_us * share, rtt_us * (1.0 - share))
-    }
-
-    /// Returns the round-trip time of the default route.
-    pub(crate) fn floor_us(&self) -> f64 {
-        self.floor_us
     }
 }

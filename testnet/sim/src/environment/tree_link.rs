@@ -1,55 +1,71 @@
-//! Links between nodes of the tree: wide-area base latency, exponential queueing and packet loss,
-//! with in-order delivery.
+//! Links between nodes of the tree: recorded delays and packet loss, with in-order delivery.
+
+use mesh30k_emulator::ReplayedLink;
 
 use super::draw::{Draws, Label};
 use super::loss;
+use super::wide_area::{Site, WideArea};
 
 /// Packet loss rate between data centres.
 const LOSS: f64 = 0.000_5;
 
-/// One direction of one link.
-#[derive(Clone, Copy, Debug)]
+/// Both directions of the link between a parent and its child.
+#[derive(Clone, Debug)]
 pub(crate) struct TreeLink {
+    path: ReplayedLink,
     draws: Draws,
-    floor_us: f64,
-    last_us: i64,
+    min_rtt_us: u32,
+    loss_share: f64,
+    /// The latest arrival in each direction. No later message can overtake it.
+    last_down_us: i64,
+    last_up_us: i64,
     turn: u64,
 }
 
 impl TreeLink {
-    /// Creates a link whose base latency is log-normal with the given median.
-    pub(crate) fn new(draws: Draws, median_us: f64) -> Self {
-        let floor_us: f64 = median_us * (0.5 * draws.normal(Label::TreeLink, 0)).exp();
+    /// Creates the link `id` from `parent` to `child`.
+    pub(crate) fn new(wide_area: &WideArea, seed: u64, id: u64, parent: Site, child: Site) -> Self {
+        let has_device = parent.device.or(child.device).is_some();
         Self {
-            draws,
-            floor_us,
-            last_us: i64::MIN,
+            path: ReplayedLink::new(wide_area.rtts_us(parent, child), seed, id),
+            draws: Draws::new(seed, id),
+            min_rtt_us: wide_area.min_rtt_us(parent, child),
+            loss_share: if has_device { loss::DEVICE_SHARE } else { LOSS },
+            last_down_us: i64::MIN,
+            last_up_us: i64::MIN,
             turn: 0,
         }
     }
 
-    /// Returns the arrival time of a message sent at `now_us`.
-    pub(crate) fn arrival_us(&mut self, now_us: i64) -> i64 {
-        self.turn += 1;
-        let queue_us = self.draws.exponential(
-            Label::TreeMessage,
-            self.turn << 1,
-            200.0 + 0.02 * self.floor_us,
-        );
-        let lost = loss::resend_us(
-            self.draws,
-            Label::TreeMessage,
-            LOSS,
-            self.turn << 1 | 1,
-            2.0 * self.floor_us,
-        );
-        let delay_us = self.floor_us + queue_us + lost.unwrap_or(0.0);
-        self.last_us = self.last_us.max(now_us + delay_us as i64);
-        self.last_us
+    /// Returns the arrival time of a message that the parent sends at `now_us`.
+    pub(crate) fn down_us(&mut self, now_us: i64) -> i64 {
+        let at_us = now_us + self.path.forward_us(now_us) + self.resend_us();
+        self.last_down_us = self.last_down_us.max(at_us);
+        self.last_down_us
     }
 
-    /// Returns the base latency, in microseconds.
-    pub(crate) fn floor_us(&self) -> f64 {
-        self.floor_us
+    /// Returns the arrival time of a message that the child sends at `now_us`.
+    pub(crate) fn up_us(&mut self, now_us: i64) -> i64 {
+        let at_us = now_us + self.path.return_us(now_us) + self.resend_us();
+        self.last_up_us = self.last_up_us.max(at_us);
+        self.last_up_us
+    }
+
+    /// Returns the shortest round trip, in microseconds.
+    pub(crate) fn min_rtt_us(&self) -> i64 {
+        i64::from(self.min_rtt_us)
+    }
+
+    /// Returns the retransmission delay of the next message, which is zero unless it is lost.
+    fn resend_us(&mut self) -> i64 {
+        self.turn += 1;
+        let lost_us = loss::resend_us(
+            self.draws,
+            Label::TreeMessage,
+            self.loss_share,
+            self.turn,
+            f64::from(self.min_rtt_us),
+        );
+        lost_us.unwrap_or(0.0) as i64
     }
 }

@@ -3,44 +3,44 @@
 use std::sync::Arc;
 
 use mesh30k_arrival_core::event::{LeadMachine, ParentMachine};
-use mesh30k_arrival_core::hosted::{HostedAgent, HostedAgents};
-use mesh30k_emulator::Replay;
+use mesh30k_arrival_core::hosted::{Environment as _, HostedAgent, HostedAgents};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{ChainId, Hash, NodeId, Scope, SectorId};
 
 use super::machines::{Machine, WakeTimes};
 use super::members::Members;
+use super::programs::Program;
 use super::trace::Trace;
 use super::{START_US, World};
 use crate::cascade::CascadeRecorder;
-use crate::config::{Scenario, SimConfig, SimError};
-use crate::environment::draw::Draws;
+use crate::config::{Scenario, SimConfig, SimError, Workload};
+use crate::environment::draw::{Draws, Label};
 use crate::environment::mesh_time::MeshTimeErrors;
 use crate::environment::tree_link::TreeLink;
-use crate::environment::{AgentFaults, SimEnvironment, death, lead_stall, node_clock};
+use crate::environment::wide_area::Site;
+use crate::environment::{AgentFaults, LastHops, SimEnvironment, death, lead_stall, node_clock};
 use crate::event_queue::EventQueue;
 use crate::invariants::InvariantChecker;
 use crate::layout::Layout;
 use crate::report::RunStats;
 use crate::schedule::WavePlan;
+use crate::steps::StepRecorder;
 use crate::strategy::StrategyKind;
 
-/// Median one-way base latency from the orchestrator to a coordinator.
-const SECTOR_WAY_US: f64 = 35_000.0;
-const LEAD_WAY_US: f64 = 5_000.0;
 /// Time from the start of the slowdown until the target time of the run's middle event.
 const SLOWER_BEFORE_US: i64 = 12_000_000;
 
 /// Builds the agents' delay and fault models for a run.
 pub(crate) fn environment(
     config: &SimConfig,
+    layout: &Arc<Layout>,
     plans: &[WavePlan],
-) -> Result<SimEnvironment, SimError> {
-    let replayed = config.scenario.is_replayed();
-    let replay = match &config.replay {
-        Some(replay) => Some(replay.clone()),
-        None if replayed => Some(Arc::new(Replay::embedded()?)),
-        None => None,
+) -> SimEnvironment {
+    let last_hops = match &config.replay {
+        _ if config.workload == Workload::Programs => LastHops::Local,
+        _ if !config.scenario.is_replayed() => LastHops::Modelled,
+        Some(replay) => LastHops::Given(replay.clone()),
+        None => LastHops::Recorded,
     };
 
     let middle = plans
@@ -51,32 +51,88 @@ pub(crate) fn environment(
         clock_steps: config.fault_factor > 0.0,
         hiccups: config.fault_factor > 0.0,
         slow_from_us: middle.map(|plan| plan.target_us - SLOWER_BEFORE_US),
-        work: !config.at_once,
+        work: config.workload == Workload::Emulated,
     };
 
     let has_time_services = config.scenario != Scenario::Hubs;
-    Ok(SimEnvironment {
+    SimEnvironment {
         seed: config.seed,
-        replay: replay.filter(|_| replayed),
+        layout: layout.clone(),
+        last_hops,
         faults,
         has_time_services,
-    })
+    }
 }
 
-/// Returns the downlink and uplink of a coordinator or cluster lead.
-pub(crate) fn links(seed: u64, machine: Machine) -> (TreeLink, TreeLink) {
-    let median_us = if matches!(machine, Machine::Coordinator(_)) {
-        SECTOR_WAY_US
-    } else {
-        LEAD_WAY_US
-    };
-    let way = |direction: u64| {
-        TreeLink::new(
-            Draws::new(seed, machine.owner() | direction << 56),
-            median_us,
-        )
-    };
-    (way(1), way(2))
+/// Returns the site of the orchestrator number `sender`. Senders are servers, and visit all cities
+/// in a random order.
+pub(super) fn sender_site(seed: u64, layout: &Layout, sender: u32) -> Site {
+    let draws = Draws::new(seed, Machine::Orchestrator.owner());
+    let mut cities: Vec<usize> = (0..layout.wide_area.cities().len()).collect();
+    cities.sort_by_cached_key(|city| draws.bits(Label::Sender, *city as u64));
+    Site {
+        city: cities[sender as usize % cities.len()],
+        device: None,
+    }
+}
+
+/// Returns the link from the orchestrator number `sender` to each coordinator.
+pub(crate) fn sector_links(seed: u64, layout: &Layout, sender: u32) -> Vec<TreeLink> {
+    let orchestrator = sender_site(seed, layout, sender);
+    let mut links = Vec::new();
+    for sector in 0..layout.sectors.len() as u32 {
+        let id = Machine::Coordinator(sector).owner() | u64::from(sender + 1) << 48;
+        let site = layout.coordinator_site(sector);
+        links.push(TreeLink::new(
+            layout.wide_area,
+            seed,
+            id,
+            orchestrator,
+            site,
+        ));
+    }
+    links
+}
+
+/// Returns the link from its coordinator to each cluster lead.
+pub(crate) fn lead_links(seed: u64, layout: &Layout) -> Vec<TreeLink> {
+    let mut links = Vec::new();
+    for lead in 0..layout.leads() {
+        let id = Machine::Lead(lead).owner();
+        let coordinator = layout.coordinator_site(layout.sector_of(lead));
+        let site = layout.lead_site(lead);
+        links.push(TreeLink::new(layout.wide_area, seed, id, coordinator, site));
+    }
+    links
+}
+
+/// Returns the program of each host, given the errors of the hosts' mesh time.
+fn programs(environment: &SimEnvironment, errors_us: &[i64]) -> Vec<Program> {
+    // A host answers probes for its program at once, so only the program itself does work.
+    let mut environment = environment.clone();
+    environment.faults.work = true;
+
+    let layout = &environment.layout;
+    let mut programs = Vec::new();
+    for (agent, error_us) in (0..).zip(errors_us) {
+        let id = Machine::Host(agent).owner();
+        let (lead, site) = layout.last_hop(agent);
+        let link = TreeLink::new(layout.wide_area, environment.seed, id, lead, site);
+        let own = environment.agent_env(START_US, &hosted_agent(layout, agent));
+        programs.push(Program::new(link, *error_us, own));
+    }
+    programs
+}
+
+/// Returns a host's record of an agent.
+fn hosted_agent(layout: &Layout, agent: u32) -> HostedAgent {
+    let link = layout.link(agent);
+    HostedAgent {
+        agent: link.agent,
+        class: link.class,
+        capabilities: link.capabilities,
+        cluster: layout.cluster(layout.lead_of(agent)),
+    }
 }
 
 impl<'a> World<'a> {
@@ -85,11 +141,11 @@ impl<'a> World<'a> {
         kind: StrategyKind,
         plans: &'a [WavePlan],
     ) -> Result<Self, SimError> {
-        let mut layout = Layout::new(config.agents);
-        layout.has_host_per_agent = config.scenario.has_hubs();
+        let layout = Arc::new(Layout::new(config)?);
+        let sectors = layout.sectors.len() as u32;
         let target_p = config.target_p.unwrap_or(kind.usual_p());
         let params = kind.params(target_p);
-        let environment = environment(config, plans)?;
+        let environment = environment(config, &layout, plans);
 
         let error =
             |machine: Machine| node_clock::error_us(Draws::new(config.seed, machine.owner()));
@@ -100,10 +156,10 @@ impl<'a> World<'a> {
             _ => 0,
         };
         let errors = if config.scenario.has_hubs() {
-            MeshTimeErrors::through_hubs(config.seed, &layout)?
+            MeshTimeErrors::through_hubs(config.seed, &layout)
         } else {
             MeshTimeErrors {
-                coordinators_us: (0..layout.sectors)
+                coordinators_us: (0..sectors)
                     .map(|s| error(Machine::Coordinator(s)))
                     .collect(),
                 leads_us: (0..layout.leads())
@@ -118,7 +174,7 @@ impl<'a> World<'a> {
             config,
             kind,
             target_p,
-            layout,
+            layout: layout.clone(),
             context: ChainContext {
                 chain: ChainId::new("sim")?,
                 genesis: Hash::ZERO,
@@ -127,17 +183,14 @@ impl<'a> World<'a> {
             now_us: START_US,
             event_queue: EventQueue::new(),
             wakes: WakeTimes::new(&layout),
-            sector_links: (0..layout.sectors)
-                .map(|s| links(config.seed, Machine::Coordinator(s)))
-                .collect(),
-            lead_links: (0..layout.leads())
-                .map(|l| links(config.seed, Machine::Lead(l)))
-                .collect(),
+            sector_links: sector_links(config.seed, &layout, 0),
+            lead_links: lead_links(config.seed, &layout),
             sector_errors_us: errors.coordinators_us,
             lead_errors_us: errors.leads_us,
             stall_share: (lead_stall::SHARE * config.fault_factor).min(0.9),
             orchestrator: ParentMachine::new(Scope::Global, params),
-            coordinators: (0..layout.sectors)
+            connected_us: i64::MIN,
+            coordinators: (0..sectors)
                 .map(|s| ParentMachine::new(Scope::Sector(SectorId(s)), params))
                 .collect(),
             backup_events: std::collections::BTreeMap::new(),
@@ -145,14 +198,19 @@ impl<'a> World<'a> {
             leads: (0..layout.leads())
                 .map(|l| LeadMachine::new(layout.cluster(l), anchor, params))
                 .collect(),
-            hosts: (0..layout.hosts())
-                .map(|h| HostedAgents::new(NodeId(u64::from(h) + 1), environment.clone()))
+            hosts: (1..=layout.hosts.len() as u64)
+                .map(|id| HostedAgents::new(NodeId(id), environment.clone()))
                 .collect(),
+            programs: match config.workload {
+                Workload::Programs => programs(&environment, &errors.hosts_us),
+                Workload::Emulated | Workload::Immediate => Vec::new(),
+            },
             members: Members::new(config, plans)?,
             waves: std::collections::BTreeMap::new(),
             watch: InvariantChecker::new(kind.hedge_budget_ppm()),
             gathered: RunStats::default(),
-            cascades: config.at_once.then(CascadeRecorder::default),
+            cascades: (config.workload == Workload::Immediate).then(CascadeRecorder::default),
+            latencies: StepRecorder::default(),
             steps: 0,
             trace: Trace::new(),
         };
@@ -177,14 +235,7 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn add_hosted(&mut self, agent: u32) {
-        let link = self.layout.link(agent);
-        let cluster = self.layout.cluster(self.layout.lead_of(agent));
-        let spec = HostedAgent {
-            agent: link.agent,
-            class: link.class,
-            capabilities: link.capabilities,
-            cluster,
-        };
+        let spec = hosted_agent(&self.layout, agent);
         self.hosts[self.layout.host_of(agent) as usize].add(self.now_us, spec);
     }
 }

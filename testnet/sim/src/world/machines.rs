@@ -40,9 +40,9 @@ impl WakeTimes {
         let none = |count: u32| vec![NEVER; count as usize];
         Self {
             orchestrator: NEVER,
-            coordinators: none(layout.sectors),
+            coordinators: none(layout.sectors.len() as u32),
             leads: none(layout.leads()),
-            hosts: none(layout.hosts()),
+            hosts: none(layout.hosts.len() as u32),
         }
     }
 

@@ -37,7 +37,7 @@ impl Members {
             rostered: Vec::new(),
         };
 
-        if config.scenario.is_replayed() {
+        if config.uses_traces() {
             let churn = Churn::embedded()?;
             let span_us = plans.last().map_or(0, |plan| plan.target_us - START_US);
             for agent in 0..config.agents {

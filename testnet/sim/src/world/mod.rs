@@ -4,26 +4,30 @@
 mod build;
 mod machines;
 mod members;
+mod programs;
 mod routing;
 mod trace;
 mod waves;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use mesh30k_arrival_core::event::{
-    DownMessage, Enrolment, EventId, HostReply, LeadMachine, ParentMachine, Prepare, UpMessage,
+    DownMessage, Enrolment, EventId, HostMessage, HostReply, LeadMachine, ParentMachine, Prepare,
+    UpMessage,
 };
-use mesh30k_arrival_core::hosted::HostedAgents;
+use mesh30k_arrival_core::hosted::{HostedAgents, Report};
 use mesh30k_ledger::signing::ChainContext;
 
-pub(crate) use self::build::{environment, links};
+pub(crate) use self::build::{environment, lead_links, sector_links};
 pub(crate) use self::machines::Machine;
 use self::machines::WakeTimes;
 use self::members::Members;
 pub(crate) use self::members::rostered_at;
+use self::programs::{CONNECT_BEFORE_US, Program};
 use self::trace::Trace;
 use crate::cascade::{CascadeRecorder, CascadeReport};
-use crate::config::{SimConfig, SimError};
+use crate::config::{SimConfig, SimError, Workload};
 use crate::environment::SimEnvironment;
 use crate::environment::draw::Draws;
 use crate::environment::tree_link::TreeLink;
@@ -32,6 +36,7 @@ use crate::invariants::InvariantChecker;
 use crate::layout::Layout;
 use crate::report::{RunStats, StrategyReport};
 use crate::schedule::{self, AHEAD_US, WavePlan};
+use crate::steps::{EventTimes, StepRecorder};
 use crate::strategy::StrategyKind;
 use crate::truth::WaveTruth;
 
@@ -49,8 +54,16 @@ enum SimEvent {
     Wake(Machine),
     Down(Machine, Box<DownMessage>),
     Up(Machine, UpMessage),
-    /// A reply that was delayed because the cluster lead was stalled.
+    /// A reply from the host of a program, or one that waited for a stalled cluster lead.
     ToLead(u32, HostReply),
+    /// A message for the host of a program.
+    ToHost(u32, Box<HostMessage>),
+    /// A program's report to its host.
+    Report(u32, Box<Report>),
+    /// The sender of this event for programs connects to the coordinators.
+    Connect(u32),
+    /// The sender of this event for programs chooses the lead time.
+    Plan(u32),
     Dispatch(u32),
     Close(EventId),
     Kill(u32),
@@ -62,19 +75,21 @@ pub(crate) struct World<'a> {
     config: &'a SimConfig,
     kind: StrategyKind,
     target_p: f64,
-    layout: Layout,
+    layout: Arc<Layout>,
     context: ChainContext,
     plans: &'a [WavePlan],
     now_us: i64,
     event_queue: EventQueue<SimEvent>,
     wakes: WakeTimes,
-    /// Downlink and uplink of each coordinator and each cluster lead.
-    sector_links: Vec<(TreeLink, TreeLink)>,
-    lead_links: Vec<(TreeLink, TreeLink)>,
+    /// The link of each coordinator and each cluster lead to its parent.
+    sector_links: Vec<TreeLink>,
+    lead_links: Vec<TreeLink>,
     sector_errors_us: Vec<i64>,
     lead_errors_us: Vec<i64>,
     stall_share: f64,
     orchestrator: ParentMachine,
+    /// Time at which the current orchestrator connected to the coordinators.
+    connected_us: i64,
     coordinators: Vec<ParentMachine>,
     /// Maps each sector to the open events that its backup coordinator knows about. Used only when
     /// coordinators are killed.
@@ -83,12 +98,16 @@ pub(crate) struct World<'a> {
     failover_until_us: BTreeMap<u32, i64>,
     leads: Vec<LeadMachine>,
     hosts: Vec<HostedAgents<SimEnvironment>>,
+    /// The program of each host; empty if the agents are emulated.
+    programs: Vec<Program>,
     members: Members,
     waves: BTreeMap<EventId, WaveTruth>,
     watch: InvariantChecker,
     gathered: RunStats,
     /// Latency recorder; present only for immediate cascades.
     cascades: Option<CascadeRecorder>,
+    /// Used only with programs.
+    latencies: StepRecorder,
     steps: u64,
     trace: Trace,
 }
@@ -102,26 +121,19 @@ pub(crate) fn run(
     let plans = schedule::waves(config, START_US)?;
     let mut world = World::new(config, kind, &plans)?;
     let end_us = world.drive(progress);
+    Ok(world.report(end_us))
+}
 
-    let steps = world.steps;
-    let trace_hash = world.trace.hex();
-    let violations = world.watch.into_violations();
-    let calibration_locks = world
-        .leads
-        .iter()
-        .map(|lead| lead.counters().calibration_locks)
-        .sum();
-    let report = StrategyReport {
-        calibration_locks,
-        ..world.gathered.report(world.target_p)
-    };
-    Ok(StrategyReport {
-        steps,
-        trace_hash,
-        violations,
-        mesh_s: (end_us - START_US) / 1_000_000,
-        ..report
-    })
+/// Like [`run`], but for programs. Also returns the steps of each event.
+pub(crate) fn run_programs(
+    config: &SimConfig,
+    progress: &(dyn Fn(StrategyKind, u32) + Sync),
+) -> Result<(StrategyReport, Vec<EventTimes>), SimError> {
+    let plans = schedule::waves(config, START_US)?;
+    let mut world = World::new(config, StrategyKind::HoldHedge, &plans)?;
+    let end_us = world.drive(progress);
+    let events = std::mem::take(&mut world.latencies.events);
+    Ok((world.report(end_us), events))
 }
 
 /// Like [`run`], but for immediate cascades.
@@ -139,16 +151,16 @@ pub(crate) fn run_cascades(
 impl World<'_> {
     /// Runs until the last event is scored and returns the end time.
     fn drive(&mut self, progress: &(dyn Fn(StrategyKind, u32) + Sync)) -> i64 {
-        let ahead_us = if self.config.at_once {
-            0
-        } else {
-            self.config
-                .lead_us
-                .map_or(AHEAD_US, |us| us.clamp(0, AHEAD_US))
-        };
-        for (index, plan) in self.plans.iter().enumerate() {
-            self.event_queue
-                .push(plan.target_us - ahead_us, SimEvent::Dispatch(index as u32));
+        for (index, plan) in (0..).zip(self.plans) {
+            let (ahead_us, first) = match self.config.workload {
+                Workload::Emulated => {
+                    let lead_us = self.config.lead_us.unwrap_or(AHEAD_US);
+                    (lead_us.clamp(0, AHEAD_US), SimEvent::Dispatch(index))
+                }
+                Workload::Immediate => (0, SimEvent::Dispatch(index)),
+                Workload::Programs => (CONNECT_BEFORE_US, SimEvent::Connect(index)),
+            };
+            self.event_queue.push(plan.target_us - ahead_us, first);
         }
 
         let end_us = self.plans.last().map_or(START_US, |plan| plan.target_us) + CLOSING_US + 1;
@@ -166,6 +178,18 @@ impl World<'_> {
         end_us
     }
 
+    fn report(self, end_us: i64) -> StrategyReport {
+        let locks = self.leads.iter().map(|it| it.counters().calibration_locks);
+        StrategyReport {
+            calibration_locks: locks.sum(),
+            steps: self.steps,
+            trace_hash: self.trace.hex(),
+            violations: self.watch.into_violations(),
+            mesh_s: (end_us - START_US) / 1_000_000,
+            ..self.gathered.report(self.target_p)
+        }
+    }
+
     fn happen(&mut self, happening: SimEvent) {
         self.steps += 1;
 
@@ -179,6 +203,10 @@ impl World<'_> {
             SimEvent::Down(machine, message) => self.on_down(machine, *message),
             SimEvent::Up(machine, message) => self.on_up(machine, message),
             SimEvent::ToLead(lead, reply) => self.reach_lead(lead, reply),
+            SimEvent::ToHost(host, message) => self.reach_host(host, &message),
+            SimEvent::Report(host, report) => self.on_report(host, &report),
+            SimEvent::Connect(index) => self.connect_sender(index),
+            SimEvent::Plan(index) => self.plan_dispatch(index),
             SimEvent::Dispatch(index) => self.dispatch(index),
             SimEvent::Close(event) => self.close(event),
             SimEvent::Kill(sector) => self.kill(sector),

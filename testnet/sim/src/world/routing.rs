@@ -9,6 +9,7 @@ use mesh30k_ledger::types::{Scope, SectorId};
 use mesh30k_types::time::MeshTimeUs;
 
 use super::machines::Machine;
+use super::programs::Program;
 use super::{START_US, SimEvent, World};
 use crate::config::{InjectedBug, Scenario};
 use crate::environment::{false_reports, lead_stall};
@@ -50,6 +51,7 @@ impl World<'_> {
                         .push(end_us, SimEvent::Down(machine, Box::new(message)));
                 }
 
+                self.note_arrival(machine);
                 let now = self.mesh_now(machine);
                 let target = &mut self.leads[lead as usize];
                 let actions = match &message {
@@ -67,6 +69,7 @@ impl World<'_> {
 
     fn coordinate(&mut self, sector: u32, message: &DownMessage) {
         let machine = Machine::Coordinator(sector);
+        self.note_arrival(machine);
         let now = self.mesh_now(machine);
         let actions = match message {
             DownMessage::Prepare(prepare) => {
@@ -115,6 +118,13 @@ impl World<'_> {
                 .push(*until_us, SimEvent::Up(machine, message));
         }
 
+        // A report for the previous sender says nothing about the paths of this one.
+        if let (Machine::Orchestrator, UpMessage::LeadTimes(report)) = (machine, &message)
+            && report.sent_at.0 < self.connected_us
+        {
+            return;
+        }
+
         self.trace.message(self.now_us, machine, 2);
         let now = self.mesh_now(machine);
         if let UpMessage::Aggregate(fold) | UpMessage::Progress(fold) = &message {
@@ -124,6 +134,9 @@ impl World<'_> {
             });
             if let (UpMessage::Aggregate(_), Some(cascades)) = (&message, &mut self.cascades) {
                 cascades.delivered(fold.from, self.now_us);
+            }
+            if !self.programs.is_empty() {
+                self.latencies.note_report(fold, self.now_us);
             }
         }
 
@@ -153,8 +166,11 @@ impl World<'_> {
         let scope = self.scope_of(machine);
         let mut has_results = false;
         for answer in &reply.answers {
-            if let (Some(cascades), AnswerBody::Armed { .. }) = (&mut self.cascades, &answer.body) {
-                cascades.heard(position(answer.agent), self.now_us);
+            if let AnswerBody::Armed { .. } = answer.body {
+                self.note_armed(lead, position(answer.agent));
+                if let Some(cascades) = &mut self.cascades {
+                    cascades.heard(position(answer.agent), self.now_us);
+                }
             }
 
             let (AnswerBody::Released { event, .. } | AnswerBody::Conflict { event, .. }) =
@@ -209,6 +225,7 @@ impl World<'_> {
                 }
             },
             Machine::Host(host) => {
+                self.poll_program(host);
                 let actions = self.hosts[host as usize].poll(self.now_us);
                 self.host_actions(host, actions);
             }
@@ -220,7 +237,16 @@ impl World<'_> {
             Machine::Orchestrator => self.orchestrator.next_wakeup(),
             Machine::Coordinator(sector) => self.coordinators[sector as usize].next_wakeup(),
             Machine::Lead(lead) => self.leads[lead as usize].next_wakeup(),
-            Machine::Host(host) => self.hosts[host as usize].next_wakeup_us().map(MeshTimeUs),
+            Machine::Host(host) => {
+                let program = self.programs.get(host as usize);
+                let program_us = program.and_then(Program::next_wakeup_us);
+                let hosted_us = self.hosts[host as usize].next_wakeup_us();
+                hosted_us
+                    .into_iter()
+                    .chain(program_us)
+                    .min()
+                    .map(MeshTimeUs)
+            }
         };
         if let Some(at) = local {
             let true_us = at.0.max(START_US).saturating_sub(self.error_us(machine));
@@ -240,6 +266,9 @@ impl World<'_> {
             match action {
                 ParentAction::ToChild { child, message } => self.send_down(child, message),
                 ParentAction::ToParent(message) => self.send_up(machine, message),
+                ParentAction::Reached { milestone, .. } => {
+                    self.latencies.note_announced(milestone, self.now_us);
+                }
                 // Simulated events have no minimum.
                 ParentAction::BelowMinimum { .. } | ParentAction::ToHost { .. } => {}
             }
@@ -259,9 +288,9 @@ impl World<'_> {
             },
             Scope::Global | Scope::Agent(_) => return,
         };
-        if let Some((down, _)) = link {
+        if let Some(link) = link {
             self.event_queue.push(
-                down.arrival_us(self.now_us),
+                link.down_us(self.now_us),
                 SimEvent::Down(target, Box::new(message)),
             );
         }
@@ -284,16 +313,16 @@ impl World<'_> {
             }
             (Machine::Coordinator(sector), message) => (
                 (Machine::Orchestrator, message),
-                &mut self.sector_links[sector as usize].1,
+                &mut self.sector_links[sector as usize],
             ),
             (Machine::Lead(lead), message) => {
                 let parent = Machine::Coordinator(self.layout.sector_of(lead));
-                ((parent, message), &mut self.lead_links[lead as usize].1)
+                ((parent, message), &mut self.lead_links[lead as usize])
             }
             (Machine::Orchestrator | Machine::Host(_), _) => return,
         };
         self.event_queue
-            .push(link.arrival_us(self.now_us), SimEvent::Up(to.0, to.1));
+            .push(link.up_us(self.now_us), SimEvent::Up(to.0, to.1));
     }
 
     pub(super) fn lead_actions(&mut self, lead: u32, actions: Vec<LeadAction>) {
@@ -303,18 +332,35 @@ impl World<'_> {
                     if let HostMessage::Prepare(prepare) = &mut message {
                         self.note_prepares(lead, prepare);
                     }
-                    // Deliver to the host without delay: the agent's environment already models the
-                    // last hop.
                     let host = u32::try_from(host.0).unwrap_or(u32::MAX).saturating_sub(1);
-                    if let Some(hosted) = self.hosts.get_mut(host as usize) {
-                        hosted.on_message(self.now_us, &message);
-                        self.plan_wake(Machine::Host(host));
-                    }
+                    self.send_to_host(host, message);
                 }
                 LeadAction::ToParent(message) => self.send_up(Machine::Lead(lead), message),
             }
         }
         self.plan_wake(Machine::Lead(lead));
+    }
+
+    fn send_to_host(&mut self, host: u32, message: HostMessage) {
+        if let Some(program) = self.programs.get_mut(host as usize) {
+            let at_us = program.link.down_us(self.now_us);
+            self.event_queue
+                .push(at_us, SimEvent::ToHost(host, Box::new(message)));
+        } else if let Some(hosted) = self.hosts.get_mut(host as usize) {
+            // An emulated agent's environment already models the last hop.
+            hosted.on_message(self.now_us, &message);
+            self.plan_wake(Machine::Host(host));
+        }
+    }
+
+    fn send_to_lead(&mut self, host: u32, lead: u32, reply: HostReply) {
+        match self.programs.get_mut(host as usize) {
+            Some(program) => {
+                let at_us = program.link.up_us(self.now_us);
+                self.event_queue.push(at_us, SimEvent::ToLead(lead, reply));
+            }
+            None => self.reach_lead(lead, reply),
+        }
     }
 
     fn host_actions(&mut self, host: u32, actions: Vec<HostedAction>) {
@@ -325,7 +371,7 @@ impl World<'_> {
                         false_reports::inflate(&mut reply);
                     }
                     if let Some(lead) = self.layout.lead_at(reply.cluster) {
-                        self.reach_lead(lead, reply);
+                        self.send_to_lead(host, lead, reply);
                     }
                 }
                 HostedAction::Record(record) => self.note_record(&record),

@@ -2,8 +2,8 @@
 //! arrived.
 
 use mesh30k_arrival_core::event::{
-    ClassSet, DEFAULT_CONFIDENCE_PPM, Enrolment, Event, EventId, HostPrepare, PlanInputs, Prepare,
-    Reach, SignedEvent, Strategy, Verb, class_index,
+    ClassSet, DEFAULT_CONFIDENCE_PPM, Enrolment, Event, EventId, EventKind, HostPrepare,
+    PlanInputs, Prepare, Reach, SignedEvent, Strategy, Verb, class_index,
 };
 use mesh30k_arrival_core::hosted::{AgentEnvironment as _, HarnessRecord};
 use mesh30k_ledger::keys::SecretKey;
@@ -12,7 +12,7 @@ use mesh30k_types::time::MeshTimeUs;
 
 use super::machines::Machine;
 use super::{CLOSING_US, DEADLINE_US, START_US, SimEvent, TTL_MS, World};
-use crate::config::{InjectedBug, Scenario};
+use crate::config::{InjectedBug, Scenario, Workload};
 use crate::environment::draw::{Draws, Label};
 use crate::explain::{Miss, MissContext, OMEGA_US, cause_of};
 use crate::invariants::Fact;
@@ -94,6 +94,7 @@ impl World<'_> {
         if let Some(cascades) = &mut self.cascades {
             cascades.sent(self.now_us, self.config.agents);
         }
+        self.latencies.sent(self.now_us);
 
         let prepare = Prepare {
             deadline: event.event.deadline,
@@ -115,6 +116,11 @@ impl World<'_> {
             ]
             .concat(),
         );
+
+        if self.config.workload == Workload::Programs {
+            let event = EventKind::Cascade.event(strategy, target, Vec::new(), nonce.as_bytes());
+            return event.sign(&self.context, &key);
+        }
 
         let event = Event {
             id: EventId::new(target, nonce.as_bytes()),
@@ -144,12 +150,11 @@ impl World<'_> {
 
     /// Returns the number of enrolled agents in each cluster of a sector.
     pub(super) fn enrolments(&self, sector: u32) -> Vec<Enrolment> {
-        let first = sector * self.layout.clusters_of_sector;
-        let leads = first..first + self.layout.clusters_of_sector;
+        let leads = self.layout.sectors[sector as usize].leads.clone();
         let of = |lead| Enrolment {
             child: Scope::Cluster(self.layout.cluster(lead)),
             agents: self.agents_by_class(lead),
-            has_attached: false,
+            has_attached: self.config.workload == Workload::Programs,
         };
         leads
             .map(of)
@@ -169,10 +174,10 @@ impl World<'_> {
             Enrolment {
                 child: Scope::Sector(SectorId(sector)),
                 agents,
-                has_attached: false,
+                has_attached: self.config.workload == Workload::Programs,
             }
         };
-        (0..self.layout.sectors).map(of).collect()
+        (0..self.layout.sectors.len() as u32).map(of).collect()
     }
 
     fn agents_by_class(&self, lead: u32) -> [u32; 6] {
@@ -338,6 +343,9 @@ impl World<'_> {
             self.gathered.grades.add_folded(&fold.tally);
         }
         self.close_cascade(&wave);
+        if self.config.workload == Workload::Programs {
+            self.latencies.close(wave.enrolled, wave.plan.target_us);
+        }
         self.gathered.duplicates += u64::from(wave.duplicates);
         self.gathered.predicted += wave.predicted_hit * f64::from(wave.enrolled);
         self.gathered.per_wave.push(counts);
@@ -416,8 +424,8 @@ impl World<'_> {
             return;
         }
         let draws = Draws::new(self.config.seed, u64::MAX - 1);
-        let sector =
-            (draws.bits(Label::Schedule, u64::from(index)) % u64::from(self.layout.sectors)) as u32;
+        let sectors = self.layout.sectors.len() as u32;
+        let sector = draws.below(Label::Schedule, index.into(), sectors);
         let at_us = self.plans[index as usize].target_us - KILL_BEFORE_US;
         self.event_queue.push(at_us, SimEvent::Kill(sector));
     }

@@ -3,4 +3,5 @@
 
 mod invariants;
 mod mesh;
+mod programs;
 mod suggestions;

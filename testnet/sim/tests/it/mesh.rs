@@ -339,14 +339,14 @@ mod extended {
         );
         let delivery = report.delivery;
         let round_trip = report.round_trip;
-        // The tree links take about 35 ms and 5 ms, and the last hop a few ms. The range is wide
-        // because the latency of each of the two sectors is random.
+        // Each of the three links takes about 75 ms. The range is wide because the cities of the
+        // orchestrator and the two coordinators are random.
         assert!(
-            (15_000..120_000).contains(&delivery.p50_us.unwrap()),
+            (150_000..350_000).contains(&delivery.p50_us.unwrap()),
             "{report:?}"
         );
         assert!(
-            delivery.p50_us < delivery.p95_us && delivery.p95_us < Some(400_000),
+            delivery.p50_us < delivery.p95_us && delivery.p95_us < Some(600_000),
             "{report:?}"
         );
         assert!(

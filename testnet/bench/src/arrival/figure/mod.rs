@@ -49,9 +49,9 @@ pub fn figure(report: &ArrivalReport, scenario: Scenario) -> String {
     let what = format!(
         "Simulated, measured in true time ({}): {}.",
         if scenario.is_replayed() {
-            "replayed last-hop delays"
+            "recorded city delays and jitter"
         } else {
-            "modelled network delays"
+            "recorded city delays"
         },
         means(scenario)
     );
