@@ -2,6 +2,8 @@
 //!
 //! The command first fetches a [`TaskView`], and then renders it without further requests.
 
+mod choice;
+
 use std::collections::BTreeMap;
 
 use anyhow::Result;
@@ -463,17 +465,27 @@ impl TaskView {
             .timeline
             .iter()
             .filter(|entry| is_verbose || self.task.parts == 1 || !is_routine(entry.stage));
-        let rows = shown.map(|entry| {
+        let mut rows = Vec::new();
+        for entry in shown {
             let ms = entry.at.since_ms(self.task.created);
             let time = format!("+{}.{:03} s", ms / 1_000, ms % 1_000);
-            vec![
+            rows.push(vec![
                 time,
                 or_dash(entry.part),
                 entry.stage.to_string(),
                 self.names.replace_in(&entry.detail),
-            ]
-        });
-        let mut rows: Vec<Vec<String>> = rows.collect();
+            ]);
+            if let Some(choice) = &entry.choice {
+                for (verdict, detail) in choice::rows(choice, &self.names) {
+                    rows.push(vec![
+                        String::new(),
+                        String::new(),
+                        verdict.to_owned(),
+                        detail,
+                    ]);
+                }
+            }
+        }
 
         if rows.len() > ENTRIES_MAX {
             let hidden = ENTRIES_MAX / 2..rows.len() - ENTRIES_MAX / 2;

@@ -45,6 +45,7 @@ fn market() -> Market {
         displaceable: 0,
         latency_ms: 0,
         wait_ms: 0,
+        work: None,
     };
     let own = host(1, 0, 360_000);
     let others = vec![host(2, 1_000, 720_000), host(3, 2_000, 36_000)];

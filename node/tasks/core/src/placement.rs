@@ -6,8 +6,9 @@
 //! [`crate::schedule::Scheduler`].
 //!
 //! [`sybil`] chooses the hosts to survey. [`observed`] and [`trust`] hold what a requester has
-//! learnt about each host.
+//! learnt about each host, and [`calls`] what it has learnt about each copy of an attached agent.
 
+pub mod calls;
 pub mod observed;
 pub mod sybil;
 pub mod trust;

@@ -15,6 +15,7 @@ use mesh30k_types::output::Exit;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::schedule::choice::Choice;
 use crate::spec::group::GroupStatus;
 
 /// The summary of a task or a model call. A model call and a damaged task have no parts.
@@ -285,6 +286,10 @@ pub struct TimelineEntry {
     pub stage: Stage,
     /// Where, why or how much, as text for people.
     pub detail: String,
+    /// Why a call went to this copy of its agent. Set only in the stage `placed`, if there were
+    /// several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub choice: Option<Box<Choice>>,
 }
 
 /// The kinds of timeline entry.

@@ -9,6 +9,7 @@ use mesh30k_p2p::RequestError;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::request::{CallOptions, Request, call_with};
 use mesh30k_tasks_core::order::Work;
+use mesh30k_tasks_core::placement::calls::ObservedCalls;
 use mesh30k_tasks_core::placement::observed::ObservedWaits;
 use mesh30k_tasks_core::run::CallError;
 use mesh30k_tasks_core::schedule::recent_failures::RecentFailures;
@@ -44,6 +45,7 @@ pub struct Context {
     pub(super) tasks: Weak<RetainedTasks>,
     pub(super) recent_failures: Mutex<RecentFailures>,
     pub(super) observed_waits: Mutex<ObservedWaits>,
+    pub(super) observed_calls: Mutex<ObservedCalls>,
     pub(super) links: Links,
     pub(super) commitments: Commitments,
     /// Limits the tasks that unpack the files of their dependencies at the same time.

@@ -9,12 +9,12 @@ use mesh30k_agents::check_delegate;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{
-    AgentClass, AgentId, Capabilities, NetworkKind, NodeId, Scope, Skill, Uftns,
-};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, NodeId, Scope, Skill, Uftns};
 use mesh30k_membership_core::registry::{Breadth, Record, Shortage};
+use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::dispatch::Coverage;
 use mesh30k_tasks_core::driver::Target;
+use mesh30k_tasks_core::placement::calls::{CallKind, reported_work};
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId, net_mg_per_kwh};
@@ -81,9 +81,24 @@ impl Surveyor<'_> {
                 Some((searched, next)) if next > searched && survey.targets.is_empty() => {
                     breadth = next
                 }
-                _ => return survey,
+                _ => {
+                    self.estimate_work(&mut survey);
+                    return survey;
+                }
             }
         }
+    }
+
+    /// Gives the copies of an agent their work times, however they were found.
+    fn estimate_work(&self, survey: &mut Survey) {
+        let Some(kind) = CallKind::of(self.submission, 0) else {
+            return;
+        };
+        let targets = survey.targets.iter_mut();
+        let mut copies: Vec<_> = targets.map(|target| &mut target.candidate).collect();
+        let network = self.context.services.kind();
+        let calls = self.context.observed_calls.lock();
+        calls.estimate(kind, &mut copies, network, monotonic());
     }
 
     async fn fill(
@@ -479,7 +494,7 @@ impl Surveyor<'_> {
                 latency_ms: self.context.observed(record).round_trip_ms.unwrap_or(0),
                 ..self.candidate(record.host, None, standing.is_established())?
             };
-            let candidate = agent_candidate(record, host, self.context.services.kind());
+            let candidate = agent_candidate(record, host);
             self.add(
                 survey,
                 Target {
@@ -570,12 +585,13 @@ impl Surveyor<'_> {
             displaceable: 0,
             latency_ms: 0,
             wait_ms: 0,
+            work: None,
         })
     }
 }
 
 /// Returns an attached agent as a candidate, given the candidate for its `host`.
-fn agent_candidate(record: &Record, host: Candidate, kind: NetworkKind) -> Candidate {
+fn agent_candidate(record: &Record, host: Candidate) -> Candidate {
     Candidate {
         id: CandidateId {
             host: record.host,
@@ -585,12 +601,7 @@ fn agent_candidate(record: &Record, host: Candidate, kind: NetworkKind) -> Candi
         slots: AGENT_SLOTS,
         queued: record.impedance.load.depth(),
         wait_ms: record.impedance.load.wait_ms.into(),
-        // On a public network, a host could claim any response time.
-        latency_ms: if kind.trusts_reports() {
-            record.impedance.delay_us() / 1_000
-        } else {
-            host.latency_ms
-        },
+        work: reported_work(record),
         ..host
     }
 }

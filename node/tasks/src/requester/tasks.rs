@@ -110,6 +110,7 @@ impl Tasks {
             tasks: Arc::downgrade(&retained),
             recent_failures: Mutex::default(),
             observed_waits: Mutex::default(),
+            observed_calls: Mutex::default(),
             links: Links::default(),
             commitments: Commitments::default(),
             unpacking: Arc::new(tokio::sync::Semaphore::new(UNPACKING_MAX)),

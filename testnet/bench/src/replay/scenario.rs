@@ -260,6 +260,7 @@ impl Replay<'_> {
             displaceable: 0,
             latency_ms: 0,
             wait_ms: 0,
+            work: None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! Attached agents (programs, models and people) on a mesh of real processes.
 
+mod copies;
 mod documented;
 mod faults;
 mod python;

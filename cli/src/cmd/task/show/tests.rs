@@ -1,7 +1,9 @@
 //! Snapshots of the whole output of `task show`.
 
 use insta::assert_snapshot;
-use mesh30k_api::tasks::{PartResult, PartRun, PartTime};
+use mesh30k_api::tasks::{
+    CallEstimate, Choice, LeftCopy, LeftReason, PartResult, PartRun, PartTime, WorkSource,
+};
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{NodeId, TxId, Uftns};
@@ -36,6 +38,7 @@ fn entry(after_ms: u64, part: Option<u32>, stage: Stage, detail: &str) -> Timeli
         part,
         stage,
         detail: detail.to_owned(),
+        choice: None,
     }
 }
 
@@ -140,6 +143,32 @@ fn running_task_with_a_failed_part() {
 #[test]
 fn verbose_output_adds_routine_steps_and_carbon_sources() {
     assert_snapshot!(shown(&sweep(), true));
+}
+
+#[test]
+fn call_shows_why_it_left_a_copy() {
+    let task = fixtures::task(0x57, TaskState::Running, &[(PartStatus::Queued, 1)]);
+    let mut view = view(task, &["shout"], vec![PartRow::queued(0)]);
+    let estimate = |host, work_ms| CallEstimate {
+        host,
+        agent: None,
+        network_ms: 3,
+        queue_ms: 0,
+        work_ms,
+        work_source: WorkSource::Measured,
+    };
+    let left = LeftCopy {
+        reason: LeftReason::Slower,
+        estimate: estimate(BEN, 6_020),
+    };
+    view.timeline.push(TimelineEntry {
+        choice: Some(Box::new(Choice {
+            chosen: estimate(ANA, 21),
+            left: vec![left],
+        })),
+        ..entry(12, Some(0), Stage::Placed, "on node 1, best of 2")
+    });
+    assert_snapshot!(shown(&view, false));
 }
 
 #[test]

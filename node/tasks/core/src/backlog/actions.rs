@@ -82,11 +82,13 @@ impl Backlog {
             .iter()
             .filter_map(|(_, class)| self.classes.get(class)?.survey_due);
         let displacements = window.iter().flat_map(|head| self.displacements(*head));
+        let slow_copies = window.iter().flat_map(|head| self.slow_copies(*head));
         let deadline = self.deadlines.first().map(|(deadline, _)| *deadline);
         let parked = self.parked.first().map(|(until, _)| *until);
 
         let timers = surveys
             .chain(displacements.map(|(due, ..)| due))
+            .chain(slow_copies.map(|(due, _)| due))
             .chain(deadline)
             .chain(parked)
             .chain(self.head_starts.values().copied());
@@ -398,9 +400,12 @@ impl Backlog {
                 ranked.len()
             };
 
-            let admitted = self.probations.admitted((sequence, class), ranked);
+            let mut admitted = self.probations.admitted((sequence, class), ranked);
             if admitted.len() < ranked.len() {
                 self.probation_check = Some(now.plus_ms(PROBATION_CHECK_MS));
+            }
+            for (due, slow) in self.slow_copies((sequence, class)) {
+                admitted.retain(|on| *on != slow || due <= now);
             }
             for on in admitted.iter().take(width) {
                 wanted
@@ -409,6 +414,28 @@ impl Backlog {
             }
         }
         wanted
+    }
+
+    /// Returns the slow copies of an agent, each with the time from which a class's oldest task may
+    /// use it. Until then, a slot of a faster copy would still give the earlier answer.
+    fn slow_copies(&self, (sequence, class): Head) -> Vec<(TimeMs, CandidateId)> {
+        let (
+            Some(Hosts::Free {
+                ranked, lags_ms, ..
+            }),
+            Some((_, arrived)),
+        ) = (self.hosts(class), self.entries.get(&sequence))
+        else {
+            return Vec::new();
+        };
+
+        // The best copy may have left the ranking, by refusing its reservation.
+        let ranked_lags_ms = ranked.iter().map(|on| lags_ms.get(on).map_or(0, |ms| *ms));
+        let least_ms = ranked_lags_ms.min().unwrap_or(0);
+        lags_ms
+            .iter()
+            .map(|(on, lag_ms)| (arrived.plus_ms(lag_ms.saturating_sub(least_ms)), *on))
+            .collect()
     }
 
     fn hosts(&self, class: Class) -> Option<&Hosts> {

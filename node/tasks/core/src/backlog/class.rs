@@ -1,5 +1,6 @@
 //! Groups waiting tasks into demands and classes, and ranks the hosts for a class.
 
+use std::collections::BTreeMap;
 use std::iter::repeat_n;
 
 use mesh30k_ledger::codec::encode;
@@ -41,6 +42,8 @@ pub enum Hosts {
     Free {
         ranked: Vec<CandidateId>,
         load: HostLoad,
+        /// The slow copies of an agent, each with how much longer it takes than the best.
+        lags_ms: BTreeMap<CandidateId, u64>,
         displaceable: Displaceable,
     },
     /// A host may have to be paid.
@@ -178,7 +181,10 @@ impl Hosts {
         };
 
         let ready = scheduler.ready(now);
-        // A call by name goes to another member's agent only while this node's own has no room.
+        let lags_ms = scheduler.lags_ms(&best, input_bytes, now);
+
+        // A call by name goes to another member's agent only while this node's own has no room, or
+        // is slow.
         let is_named_call =
             !submission.spec.is_batch() && submission.agents.is_some_and(|it| it.name.is_some());
         let idle_own = ready
@@ -186,7 +192,7 @@ impl Hosts {
             .copied()
             .find(|on| on.host == submission.requester && scheduler.free_slots(*on) > 0);
         let best = match idle_own {
-            Some(own) if is_named_call => own,
+            Some(own) if is_named_call && !lags_ms.contains_key(&own) => own,
             _ => best.candidate.id,
         };
         let others = ready.into_iter().filter(|on| *on != best);
@@ -203,6 +209,7 @@ impl Hosts {
         Self::Free {
             ranked,
             load: HostLoad::of(&scheduler, best),
+            lags_ms,
             displaceable,
         }
     }

@@ -8,6 +8,8 @@
 //!   can run on that host starts there.
 //! - A *lone* task, which arrives while no other waits or starts, does not wait for the grant of an
 //!   idle host. Its order follows the reservation at once, which saves a round trip.
+//! - A slow copy of an agent gets a reservation only once the oldest task has waited for as long as
+//!   that copy is slower than the best.
 //! - A reservation displaces no job. If no host grants one, the oldest task is ordered on one host
 //!   that has offered to make room.
 //! - A [`Class`] is a demand and a program. Its tasks can use the same hosts, so they share one

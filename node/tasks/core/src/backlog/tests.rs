@@ -45,6 +45,7 @@ fn busy(nodes: &[u64]) -> Hosts {
     Hosts::Free {
         ranked: nodes.iter().copied().map(host).collect(),
         load: HostLoad::Full,
+        lags_ms: BTreeMap::new(),
         displaceable: Displaceable::default(),
     }
 }
@@ -53,6 +54,7 @@ fn idle(nodes: &[u64]) -> Hosts {
     Hosts::Free {
         ranked: nodes.iter().copied().map(host).collect(),
         load: HostLoad::Idle,
+        lags_ms: BTreeMap::new(),
         displaceable: Displaceable::default(),
     }
 }
@@ -173,6 +175,7 @@ fn with_luxury_jobs(is_pool_full: bool) -> Hosts {
     Hosts::Free {
         ranked: vec![host(1), host(2), host(3)],
         load: HostLoad::Full,
+        lags_ms: BTreeMap::new(),
         displaceable: Displaceable {
             slots: vec![host(1), host(2)],
             is_pool_full,
@@ -222,6 +225,7 @@ fn best_host_with_room_is_asked_first() {
     let mut requester = Requester::new(equal(1), |_| Hosts::Free {
         ranked: vec![host(2), host(1)],
         load: HostLoad::HasRoom,
+        lags_ms: BTreeMap::new(),
         displaceable: Displaceable::default(),
     });
     assert_eq!(requester.reserved.values().collect::<Vec<_>>(), [&host(2)]);
@@ -319,6 +323,7 @@ fn own_agent_is_asked_first_while_it_has_room() {
             Hosts::Free {
                 ranked,
                 load: HostLoad::Idle,
+                lags_ms: BTreeMap::new(),
                 displaceable: Displaceable::default(),
             }
         );

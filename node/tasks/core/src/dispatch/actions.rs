@@ -55,6 +55,7 @@ impl Dispatcher<'_> {
             resumed
                 .or_else(|| self.return_to_host(record, recent, now))
                 .or_else(|| self.leave_choice_to_user(record))
+                .or_else(|| self.use_probe(now))
                 .or_else(|| self.use_grant(record, now))
                 .or_else(|| self.give_up_review(now))
                 .or_else(|| self.finish_move(record, now))
@@ -92,6 +93,7 @@ impl Dispatcher<'_> {
     fn on_started(&mut self, part: u32, candidate: &Candidate, role: Role, now: TimeMs) {
         let on = candidate.id;
         self.returning.remove(&(part, on));
+        self.probe = None;
 
         let is_call = matches!(self.submission.spec.program, Program::Agent(_));
         let can_move = !is_call || self.is_free(candidate);
@@ -416,7 +418,7 @@ impl Dispatcher<'_> {
         self.scheduler.placement_on(on, self.input_bytes(part), now)
     }
 
-    fn input_bytes(&self, part: u32) -> u64 {
+    pub(super) fn input_bytes(&self, part: u32) -> u64 {
         self.submission
             .spec
             .parts

@@ -52,7 +52,7 @@ impl Dispatcher<'_> {
             self.admits(part, *on) && self.scheduler.displaceable(*on) > self.arriving(*on)
         });
         hosts.into_iter().min_by_key(|on| {
-            let finish_ms = self.placement_on(part, *on, now).map(|it| it.finish_ms);
+            let finish_ms = self.placement_on(part, *on, now).map(|it| it.finish_ms());
             (!self.retries.is_untried(part, *on), finish_ms)
         })
     }

@@ -12,6 +12,7 @@
 //! no host has a free slot.
 
 mod actions;
+mod copies;
 mod displacement;
 mod freeze;
 mod group;
@@ -108,6 +109,8 @@ pub struct Dispatcher<'a> {
     is_yielding: bool,
     /// The host that holds resources for the first part, until that is placed.
     grant: Option<CandidateId>,
+    /// The copy of an agent that gets the first part as a probe, until that is placed.
+    probe: Option<CandidateId>,
     attempts: BTreeMap<(u32, CandidateId), Assignment>,
     /// The freeze that was last seen to cover an attempt.
     attempt_freeze: Option<Failure>,
@@ -191,6 +194,7 @@ impl<'a> Dispatcher<'a> {
             is_first_survey: true,
             is_yielding: false,
             grant: None,
+            probe: None,
             attempts: BTreeMap::new(),
             attempt_freeze: None,
             peaks: BTreeMap::new(),

@@ -308,6 +308,7 @@ fn resumed_part_waits_for_a_host_that_the_first_survey_misses() {
             attempt: 0,
             free: None,
             detail: String::new(),
+            choice: None,
         },
     );
     pool.dispatcher = Dispatcher::new(&task, &pool.record, NetworkKind::Private, TimeMs(0));
@@ -334,6 +335,7 @@ fn free_run_is_resumed_on_a_host_that_makes_no_offer() {
         attempt: 77,
         free,
         detail: String::new(),
+        choice: None,
     };
     pool.record.apply(TimeMs(0), placed);
     assert_eq!(pool.record.run_id(0, on, Hash::ZERO).attempt, 77);
@@ -415,6 +417,7 @@ fn part_leaves_a_host_of_another_release_unless_it_was_prepaid() {
         attempt: 0,
         free: None,
         detail: String::new(),
+        choice: None,
     };
     pool.record.apply(TimeMs(0), placed);
     let abandon = Action::Abandon(earlier);

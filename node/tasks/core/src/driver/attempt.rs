@@ -12,6 +12,7 @@ use super::collect::{Obtained, Verification};
 use super::run_energy::RunEnergy;
 use super::{AttemptError, AttemptId, AttemptSpec, Driver, Effects};
 use crate::order::Work;
+use crate::placement::calls::StartedCall;
 use crate::placement::observed::TimedJob;
 use crate::record::{Event, LiveRuns};
 use crate::run::{CallError, Delivery, Outcome, Phase, Plan, RunCommand, Started, View};
@@ -33,6 +34,10 @@ pub(super) struct Attempt<E: Effects> {
     /// When the run was ordered, for measuring the host's delay. `None` after the first delivery,
     /// and if a delay would not be the host's fault.
     timed_from: Option<TimeMs>,
+    /// Set for an ordered call whose time counts towards its agent's work time.
+    pub(super) call: Option<StartedCall>,
+    /// When the host first delivered, even if it withheld the output.
+    pub(super) delivered_at: Option<TimeMs>,
     pub(super) seen: Observation,
     pub(super) copying: Copying,
     /// The host's latest delivery, once the run has ended.
@@ -109,6 +114,8 @@ impl<E: Effects> Attempt<E> {
             reservation: None,
             is_ordered: false,
             timed_from: None,
+            call: None,
+            delivered_at: None,
             seen: Observation::default(),
             copying: Copying::default(),
             delivery: None,
@@ -381,6 +388,7 @@ impl<E: Effects> Driver<'_, E> {
 
         // The driver may have changed its mind, or chosen a start time, before the order.
         let intent = std::mem::replace(&mut attempt.intent, RunIntent::Finish);
+        self.time_call(id);
         self.set_intent(id, intent);
         self.send_start_time(id);
     }
@@ -440,12 +448,14 @@ impl<E: Effects> Driver<'_, E> {
         }
     }
 
-    /// Records how long a host kept a job waiting. Only a WASI job is timed, because only its fuel
-    /// tells how long it should have run.
+    /// Records when a host has delivered, and how long it kept a job waiting. Only a WASI job has a
+    /// wait, because only its fuel tells how long it should have run.
     fn note_wait(&mut self, id: AttemptId, delivery: &Delivery<E::Source>) {
         let Some(attempt) = self.attempts.get_mut(&id) else {
             return;
         };
+        attempt.delivered_at.get_or_insert(self.effects.now());
+
         let (Some(ordered_at), Work::Job(job)) = (attempt.timed_from.take(), &attempt.spec.work)
         else {
             return;

@@ -20,6 +20,7 @@ use mesh30k_types::time::MeshTimeUs;
 use super::run_energy::RunEnergy;
 use super::spec::{AttemptError, AttemptId, AttemptSpec};
 use crate::order::RunId;
+use crate::placement::calls::ObservedCalls;
 use crate::record::{Event, TabId, TaskRecord};
 use crate::run::{Delivery, Plan, RunCommand, View};
 use crate::schedule::recent_failures::RecentFailures;
@@ -91,6 +92,8 @@ pub trait Effects: PaymentEffects {
     fn freeze_of(&self, agent: Option<AgentId>) -> Option<Failure>;
     /// Locks the recent failures, which all tasks of the node share.
     fn recent_failures(&self) -> impl DerefMut<Target = RecentFailures>;
+    /// Locks the times of recent calls, which all tasks of the node share.
+    fn observed_calls(&self) -> impl DerefMut<Target = ObservedCalls>;
 
     /// Locks the task's record. Clients and other tasks change it too.
     fn record(&self) -> impl Deref<Target = TaskRecord>;

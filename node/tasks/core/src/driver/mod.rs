@@ -38,6 +38,7 @@
 
 mod attempt;
 mod budget;
+mod call_times;
 mod checkpoints;
 mod collect;
 mod effects;
@@ -66,6 +67,7 @@ use crate::dispatch::{Action, Coverage, Dispatcher, Progress, first_of};
 use crate::order::Work;
 use crate::record::{Event, FreeOrder, Submission};
 use crate::run::{Phase, RunCommand};
+use crate::schedule::choice::Choice;
 use crate::schedule::{CandidateId, Placement};
 use crate::spec::group::Barrier;
 use crate::spec::secrets::Secrets;
@@ -176,6 +178,7 @@ impl<'a, E: Effects> Driver<'a, E> {
             coverage,
         );
         self.targets = targets;
+        self.probe_if_due();
     }
 
     /// Handles the end of an effect.
@@ -371,7 +374,14 @@ impl<'a, E: Effects> Driver<'a, E> {
                 self.abandon(part, run.on);
             }
         }
-        self.start_attempt(part, &target, format!("{why}{placement}"))
+
+        let choice = self.dispatcher.explain(
+            part,
+            &placement,
+            &self.effects.recent_failures(),
+            self.effects.now(),
+        );
+        self.start_attempt(part, &target, format!("{why}{placement}"), choice)
     }
 
     /// Gives up a run that has no attempt.
@@ -392,11 +402,18 @@ impl<'a, E: Effects> Driver<'a, E> {
                 "on node {}, as before the restart",
                 target.candidate.id.host
             ),
+            None,
         )
     }
 
     /// Records a placement, and starts to load the inputs. [`Self::on_prepared`] continues.
-    fn start_attempt(&mut self, part: u32, target: &Target, detail: String) -> Result<(), Failure> {
+    fn start_attempt(
+        &mut self,
+        part: u32,
+        target: &Target,
+        detail: String,
+        choice: Option<Choice>,
+    ) -> Result<(), Failure> {
         let Target {
             candidate,
             agent,
@@ -454,6 +471,7 @@ impl<'a, E: Effects> Driver<'a, E> {
             attempt: id.attempt,
             free,
             detail,
+            choice: choice.filter(|_| is_shown).map(Box::new),
         };
 
         // Record the placement before the order is prepared, so that a restart finds the run.

@@ -29,6 +29,7 @@ impl<E: Effects> Driver<'_, E> {
 
         let now = self.effects.now();
         let total_ms = self.dispatcher.on_attempt_ended(part, on, now);
+        self.note_call_end(&attempt, &outcome, now);
         let is_open = self.is_open(part);
         if outcome.is_err() || !is_open {
             self.effects.count_lost(on.host, attempt.energy(now));

@@ -77,6 +77,7 @@ impl TaskRecord {
             part: Some(lie.part),
             stage: Stage::Refuted,
             detail,
+            choice: None,
         });
         self.discard_suspect_results(at);
     }

@@ -401,6 +401,7 @@ mod tests {
             attempt: 0,
             free: None,
             detail: String::new(),
+            choice: None,
         };
         record.apply(TimeMs(1_000), placed);
         record.apply(

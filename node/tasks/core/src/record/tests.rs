@@ -373,6 +373,7 @@ fn lie_in_another_task_reruns_the_unverified_parts_of_a_running_task() {
             attempt: 0,
             free: None,
             detail: String::new(),
+            choice: None,
         };
         [&[placed][..], &paid_part(part, is_verified)].concat()
     };
@@ -670,6 +671,7 @@ fn runs_without_a_result_are_remembered_and_placed_parts_leave_the_backlog() {
         attempt,
         free: None,
         detail: String::new(),
+        choice: None,
     };
     let mut record = TaskRecord::new(&submission());
     for (event, unplaced, stopped) in [
@@ -720,6 +722,7 @@ fn run_id_changes_only_when_a_run_is_given_up() {
         attempt: 0,
         free: None,
         detail: String::new(),
+        choice: None,
     };
     let attempt = |events: &[Event]| {
         replay(events.to_vec())
@@ -841,6 +844,7 @@ fn endless_interruptions_do_not_grow_the_journal() {
             attempt,
             free: None,
             detail: String::new(),
+            choice: None,
         };
         for event in [placed, Event::Abandoned { part: 0, on }] {
             stored += usize::from(record.must_store(&event));

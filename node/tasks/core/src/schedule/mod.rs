@@ -5,13 +5,17 @@
 //! candidates that finish about equally early, it takes the cheapest and then the cleanest. Parts
 //! are assigned only when a candidate has room, so faster hosts get more.
 //!
-//! The submodules keep parts away from hosts that have failed, refused or stopped them.
+//! A call to an attached agent is first predicted with its [`work_time`], and [`choice`] explains
+//! where it went. The other submodules keep parts away from hosts that have failed, refused or
+//! stopped them.
 
+pub mod choice;
 pub mod preemption;
 pub(crate) mod probation;
 pub mod recent_failures;
 pub mod retries;
 pub mod stall;
+pub mod work_time;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,11 +23,13 @@ use std::fmt;
 use mesh30k_ledger::types::{AgentId, NodeId, TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
 
+use self::choice::CallEstimate;
+use self::work_time::{WorkSource, WorkTime, tolerance_ms};
 use crate::order::IN_PROGRESS_MAX;
 use crate::spec::Prefer;
 
 /// The assumed run time of a part until one has finished.
-const PART_MS_PRIOR: u64 = 1_000;
+pub(crate) const PART_MS_PRIOR: u64 = 1_000;
 /// The assumed transfer speed, 100 Mbit/s.
 const FETCH_BYTES_PER_MS: u64 = 12_500;
 /// The assumed compile speed. CPython's 26 MB take about ten seconds.
@@ -89,22 +95,25 @@ pub struct Candidate {
     pub fetch_bytes: u64,
     /// Size of the module if the candidate must compile it, or 0.
     pub compile_bytes: u64,
-    /// The measured round-trip time, or the response time that an attached agent reports in a
-    /// private mesh.
+    /// The measured round-trip time.
     pub latency_ms: u64,
     /// The expected wait behind other work, from the candidate's impedance. It counts until the
     /// task has a result from there.
     pub wait_ms: u64,
+    /// The work time of an attached agent. `None` for a sandbox, and if nothing is known about any
+    /// copy of the agent.
+    pub work: Option<WorkTime>,
 }
 
 /// The scheduler's choice for one part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Placement {
     pub candidate: Candidate,
-    /// The predicted time until the part has a result.
-    pub finish_ms: u64,
+    pub estimate: CallEstimate,
     /// Number of candidates that were compared.
     pub compared: usize,
+    /// True if the candidate was chosen to measure it, and not for its estimate.
+    pub is_probe: bool,
 }
 
 /// The scheduler of one task.
@@ -150,6 +159,7 @@ impl Candidate {
             compile_bytes: 0,
             latency_ms: 0,
             wait_ms: 0,
+            work: None,
         }
     }
 
@@ -175,6 +185,41 @@ impl Candidate {
             0
         } else {
             bytes / FETCH_BYTES_PER_MS
+        }
+    }
+
+    /// Returns the rank among equally fast candidates: the cheapest first, and then the cleanest.
+    const fn tie_break(&self) -> (Uftns, bool, u64, bool) {
+        (
+            self.rate,
+            !self.is_attested,
+            self.mg_per_kwh,
+            !self.is_local,
+        )
+    }
+
+    fn work_ms(&self) -> u64 {
+        self.work.map_or(0, |work| work.ms)
+    }
+}
+
+impl Placement {
+    /// Returns the predicted time until the part has a result.
+    pub const fn finish_ms(&self) -> u64 {
+        self.estimate.total_ms()
+    }
+
+    /// Returns the latest finish time that counts as equal to this one.
+    fn nearly_ms(&self) -> u64 {
+        self.finish_ms().saturating_add(self.slack_ms())
+    }
+
+    /// Returns the accuracy of the prediction.
+    fn slack_ms(&self) -> u64 {
+        let slack_ms = (self.finish_ms() / 10).saturating_add(5);
+        match self.candidate.work {
+            Some(_) => slack_ms.max(tolerance_ms(self.estimate.work_ms)),
+            None => slack_ms,
         }
     }
 }
@@ -236,40 +281,43 @@ impl Scheduler {
         now: TimeMs,
     ) -> Option<Placement> {
         let preferred = self.preferred(is_allowed, now);
-        let ready: Vec<_> = preferred
+        let is_paused = |it: &Candidate| self.load(it).paused_until > now;
+
+        // A call waits for a fast copy that has just refused it, rather than go to a slow one.
+        let placements: Vec<_> = preferred
             .iter()
-            .filter(|candidate| self.load(candidate).paused_until <= now)
+            .filter(|it| !is_paused(it) || it.work.is_some() && self.is_working(it, now))
             .map(|candidate| Placement {
-                candidate: **candidate,
-                finish_ms: self.finish_ms(candidate, input_bytes, now),
                 compared: preferred.len(),
+                ..self.placement(candidate, input_bytes, now)
             })
             .collect();
-        let best = ready.iter().min_by_key(|it| it.finish_ms)?;
+        let best = placements.iter().min_by_key(|it| it.finish_ms())?;
 
         // A slower candidate is useful if it finishes one part before the best one could work
         // through the backlog.
         let rounds = (backlog as u64)
             .checked_div(best.candidate.slots.into())
             .unwrap_or(0);
-        let useful_ms = nearly(best.finish_ms)
-            .saturating_add(self.part_ms(&best.candidate).saturating_mul(rounds));
-        let free = ready.iter().filter(|it| {
-            self.load(&it.candidate).running < self.room(&it.candidate) && it.finish_ms <= useful_ms
+        let useful_ms = best
+            .nearly_ms()
+            .saturating_add(best.estimate.work_ms.saturating_mul(rounds));
+        let free = placements.iter().filter(|it| {
+            let on = &it.candidate;
+            !is_paused(on) && self.load(on).running < self.room(on) && it.finish_ms() <= useful_ms
         });
 
         // Of the candidates that are nearly the fastest, take the cheapest, and then the cleanest.
-        let earliest_ms = free.clone().map(|it| it.finish_ms).min()?;
-        free.filter(|it| it.finish_ms <= nearly(earliest_ms))
+        let earliest = free.clone().min_by_key(|it| it.finish_ms())?;
+        free.filter(|it| it.finish_ms() <= earliest.nearly_ms())
             .min_by_key(|it| {
                 let on = &it.candidate;
-                (
-                    on.rate,
-                    !on.is_attested,
-                    on.mg_per_kwh,
-                    !on.is_local,
-                    it.finish_ms,
-                )
+                // Equal copies do not queue, and the noise in their work times decides nothing.
+                let (would_queue, time_ms) = match on.work {
+                    Some(_) => (self.is_full(on), it.estimate.network_ms),
+                    None => (false, it.finish_ms()),
+                };
+                (would_queue, on.tie_break(), time_ms)
             })
             .copied()
     }
@@ -390,12 +438,29 @@ impl Scheduler {
         input_bytes: u64,
         now: TimeMs,
     ) -> Option<Placement> {
-        let candidate = self.find(id)?;
-        Some(Placement {
-            candidate: *candidate,
-            finish_ms: self.finish_ms(candidate, input_bytes, now),
-            compared: 1,
-        })
+        Some(self.placement(self.find(id)?, input_bytes, now))
+    }
+
+    /// Returns the copies of an agent that are clearly slower than `best` even with a free slot,
+    /// each with the difference.
+    pub(crate) fn lags_ms(
+        &self,
+        best: &Placement,
+        input_bytes: u64,
+        now: TimeMs,
+    ) -> BTreeMap<CandidateId, u64> {
+        let copies = self.candidates.iter().filter(|it| it.work.is_some());
+        copies
+            .map(|it| (it.id, self.estimate(it, input_bytes, now).unqueued_ms()))
+            .filter(|(_, time_ms)| *time_ms > best.nearly_ms())
+            .map(|(on, time_ms)| (on, time_ms.saturating_sub(best.finish_ms())))
+            .collect()
+    }
+
+    /// Returns whether a copy of an agent may be clearly faster than its work time.
+    pub(crate) fn is_uncertain(&self, id: CandidateId) -> bool {
+        self.find(id)
+            .is_some_and(|it| it.work.is_some_and(|work| work.is_uncertain))
     }
 
     /// Returns whether a part that has been queued on `from` for `waited_ms` should take a free
@@ -411,12 +476,12 @@ impl Scheduler {
             return false;
         };
         let setup_ms = self.setup_ms(to, input_bytes);
-        let staying_ms = self
-            .find(from)
-            .map_or(u64::MAX, |from| self.part_ms(from).saturating_mul(2));
+        let from = self.find(from);
+        let staying_ms = from.map_or(u64::MAX, |from| self.part_ms(from).saturating_mul(2));
+        let lag_ms = from.map_or(0, |from| to.work_ms().saturating_sub(from.work_ms()));
         // Parts may differ widely in length, so a real wait outweighs the prediction.
         setup_ms.saturating_add(self.part_ms(to)) < staying_ms
-            || waited_ms > setup_ms.saturating_add(QUEUE_WAIT_MS)
+            || waited_ms > setup_ms.saturating_add(QUEUE_WAIT_MS.max(lag_ms))
     }
 
     /// Returns how many parts a candidate may have. Each slot gets a second part, whose input is
@@ -488,14 +553,25 @@ impl Scheduler {
     }
 
     fn can_start_now(&self, candidate: &Candidate, now: TimeMs) -> bool {
-        self.is_working(candidate, now)
-            && candidate
-                .queued
-                .saturating_add(self.load(candidate).running)
-                < candidate.slots
+        self.is_working(candidate, now) && !self.is_full(candidate)
     }
 
-    fn finish_ms(&self, candidate: &Candidate, input_bytes: u64, now: TimeMs) -> u64 {
+    fn is_full(&self, candidate: &Candidate) -> bool {
+        let running = self.load(candidate).running;
+        candidate.queued.saturating_add(running) >= candidate.slots
+    }
+
+    fn placement(&self, candidate: &Candidate, input_bytes: u64, now: TimeMs) -> Placement {
+        Placement {
+            candidate: *candidate,
+            estimate: self.estimate(candidate, input_bytes, now),
+            compared: 1,
+            is_probe: false,
+        }
+    }
+
+    /// Predicts the time of a part on a candidate. Every choice of a host rests on this.
+    fn estimate(&self, candidate: &Candidate, input_bytes: u64, now: TimeMs) -> CallEstimate {
         let load = self.load(candidate);
         let ahead = candidate
             .queued
@@ -515,25 +591,41 @@ impl Scheduler {
 
         // A candidate that has refused for some time is expected to refuse for as long again.
         let refusing_ms = load.refusing_since.map_or(0, |since| now.since_ms(since));
-        [
-            candidate.latency_ms,
-            queue_ms,
-            refusing_ms,
-            self.setup_ms(candidate, input_bytes),
-        ]
-        .into_iter()
-        .fold(part_ms, u64::saturating_add)
+        let work_source = match (load.part_ms, candidate.work) {
+            (Some(_), _) => WorkSource::Measured,
+            (None, Some(work)) => work.source,
+            (None, None) => WorkSource::Assumed,
+        };
+        CallEstimate {
+            host: candidate.id.host,
+            agent: candidate.id.agent,
+            network_ms: candidate
+                .latency_ms
+                .saturating_add(self.setup_ms(candidate, input_bytes)),
+            queue_ms: queue_ms.saturating_add(refusing_ms),
+            work_ms: part_ms,
+            work_source,
+        }
     }
 
     /// Returns the expected run time of a part. A candidate without a result is assumed to be as
-    /// fast as the fastest.
+    /// fast as the fastest, plus the time by which it has been slower in earlier calls.
     fn part_ms(&self, candidate: &Candidate) -> u64 {
-        let fastest = || self.loads.values().filter_map(|load| load.part_ms).min();
-        self.load(candidate)
-            .part_ms
-            .or_else(fastest)
-            .unwrap_or(PART_MS_PRIOR)
-            .max(1)
+        if let Some(part_ms) = self.load(candidate).part_ms {
+            return part_ms.max(1);
+        }
+
+        let fastest_ms = self.loads.values().filter_map(|load| load.part_ms).min();
+        let part_ms = match (fastest_ms, candidate.work) {
+            (Some(fastest_ms), Some(work)) => {
+                let least_ms = self.candidates.iter().map(Candidate::work_ms).min();
+                fastest_ms.saturating_add(work.ms.saturating_sub(least_ms.unwrap_or(0)))
+            }
+            (Some(fastest_ms), None) => fastest_ms,
+            (None, Some(work)) => work.ms,
+            (None, None) => PART_MS_PRIOR,
+        };
+        part_ms.max(1)
     }
 
     fn load(&self, candidate: &Candidate) -> Load {
@@ -567,12 +659,6 @@ impl fmt::Display for Placement {
 /// attested renewable share.
 pub fn net_mg_per_kwh(grid_mg_per_kwh: u64, renewable_ppm: u32) -> u64 {
     grid_mg_per_kwh.saturating_mul(1_000_000_u64.saturating_sub(renewable_ppm.into())) / 1_000_000
-}
-
-/// Returns the latest finish time that counts as equal to `finish_ms`. Predictions are not more
-/// accurate than this.
-const fn nearly(finish_ms: u64) -> u64 {
-    finish_ms.saturating_add(finish_ms / 10).saturating_add(5)
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ pub(crate) fn host(node: u64) -> Candidate {
         displaceable: 0,
         latency_ms: 1,
         wait_ms: 0,
+        work: None,
     }
 }
 

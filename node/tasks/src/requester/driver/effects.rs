@@ -14,6 +14,7 @@ use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_tasks_core::driver::run_energy::RunEnergy;
 use mesh30k_tasks_core::driver::{self, AttemptId, AttemptSpec, Effects, Stored};
 use mesh30k_tasks_core::order::RunId;
+use mesh30k_tasks_core::placement::calls::ObservedCalls;
 use mesh30k_tasks_core::record::{Event, TaskRecord};
 use mesh30k_tasks_core::run::{Plan, RunCommand, View};
 use mesh30k_tasks_core::schedule::recent_failures::RecentFailures;
@@ -120,6 +121,10 @@ impl Effects for NodeEffects<'_> {
 
     fn recent_failures(&self) -> impl DerefMut<Target = RecentFailures> {
         self.shared.context.recent_failures()
+    }
+
+    fn observed_calls(&self) -> impl DerefMut<Target = ObservedCalls> {
+        self.shared.context.observed_calls.lock()
     }
 
     fn record(&self) -> impl Deref<Target = TaskRecord> {

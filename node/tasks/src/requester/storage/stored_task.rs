@@ -453,9 +453,10 @@ fn log_decision(event: &Event) {
             on,
             attempt,
             detail,
+            choice,
             ..
         } => {
-            debug!(part, host = %on.host, attempt, reason = %detail, "placed a part");
+            debug!(part, host = %on.host, attempt, reason = %detail, ?choice, "placed a part");
         }
         Event::NotStarted { part, failure } => {
             debug!(part, reason = %failure, "a call was refused")

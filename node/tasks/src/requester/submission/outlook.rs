@@ -61,6 +61,7 @@ impl Context {
             displaceable: 0,
             latency_ms: 0,
             wait_ms: 0,
+            work: None,
         };
 
         let rate_max = Uftns(services.reference_rate()?.0.saturating_mul(JOB_RATE_FACTOR));

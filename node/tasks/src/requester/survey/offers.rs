@@ -16,6 +16,7 @@ use mesh30k_membership_core::registry::{Breadth, Record};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::driver::Target;
 use mesh30k_tasks_core::order::IN_PROGRESS_MAX;
+use mesh30k_tasks_core::placement::calls::{CallKind, reported_work};
 use mesh30k_tasks_core::placement::observed::Observed;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest, matching};
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId};
@@ -178,7 +179,7 @@ impl Surveyor<'_> {
         let mut deadline = Instant::now() + SURVEY_MAX;
         loop {
             if let Some(latest) = survey.targets.last() {
-                let wait = Duration::from_millis(latest.candidate.survey_wait_ms(is_quick));
+                let wait = Duration::from_millis(self.survey_wait_ms(latest.candidate, is_quick));
                 deadline = deadline.min(Instant::now() + wait);
             }
             match timeout_at(deadline, offers.next()).await {
@@ -190,6 +191,18 @@ impl Surveyor<'_> {
                 }
             }
         }
+    }
+
+    /// Returns how long to wait for further offers. A nearby, slow copy of an agent must not end the
+    /// survey before a distant, fast one has answered.
+    fn survey_wait_ms(&self, mut found: Candidate, is_quick: bool) -> u64 {
+        if let Some(kind) = CallKind::of(self.submission, 0)
+            && let Some(agent) = found.id.agent
+        {
+            let calls = self.context.observed_calls.lock();
+            found.wait_ms = found.wait_ms.max(calls.lag_ms(kind, agent, monotonic()));
+        }
+        found.survey_wait_ms(is_quick)
     }
 
     /// Makes the hosts' refusals the obstacle of the survey. The hosts that are worth waiting for
@@ -294,6 +307,7 @@ impl Surveyor<'_> {
             compile_bytes: if offer.is_compiled { 0 } else { module_bytes },
             latency_ms: monotonic().since_ms(started),
             wait_ms: observed.believed_wait_ms(if is_full { claimed_wait_ms } else { 0 }),
+            work: attached.as_deref().and_then(reported_work),
             ..self.candidate(host, offer.intensity_mg_per_kwh, is_established)?
         };
 

@@ -28,6 +28,7 @@ fn simulate(count: u64, gap_ms: u64, programs: [(u64, u8); 2], full_ms: u64) -> 
     let mut requester = Requester::new([], |_| Hosts::Free {
         ranked: vec![host(0), host(1)],
         load: HostLoad::HasRoom,
+        lags_ms: BTreeMap::new(),
         displaceable: Displaceable::default(),
     });
     let mut arrivals = (0..count).peekable();

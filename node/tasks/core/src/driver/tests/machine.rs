@@ -21,6 +21,7 @@ use super::host::{Delivery, Output};
 use crate::driver::run_energy::RunEnergy;
 use crate::driver::{AttemptId, AttemptSpec, Effects, Funds, PaymentEffects, Stored};
 use crate::order::RunId;
+use crate::placement::calls::ObservedCalls;
 use crate::record::{Event, Submission, TabId, TaskRecord};
 use crate::run::{Link, Plan, RunCommand, Session, View};
 use crate::schedule::recent_failures::RecentFailures;
@@ -83,6 +84,7 @@ pub(super) struct Machine {
     /// True if the journal is from a backup.
     pub(super) is_restored: bool,
     recent_failures: RefCell<RecentFailures>,
+    observed_calls: RefCell<ObservedCalls>,
     last_number: u64,
 }
 
@@ -112,6 +114,7 @@ impl Machine {
             finished: BTreeSet::new(),
             is_restored: false,
             recent_failures: RefCell::default(),
+            observed_calls: RefCell::default(),
             last_number: system_ms * 100,
         }
     }
@@ -171,6 +174,10 @@ impl Effects for Machine {
 
     fn recent_failures(&self) -> impl DerefMut<Target = RecentFailures> {
         self.recent_failures.borrow_mut()
+    }
+
+    fn observed_calls(&self) -> impl DerefMut<Target = ObservedCalls> {
+        self.observed_calls.borrow_mut()
     }
 
     fn record(&self) -> impl Deref<Target = TaskRecord> {

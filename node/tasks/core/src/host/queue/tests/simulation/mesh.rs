@@ -265,6 +265,7 @@ impl Mesh<'_> {
             })
             .collect();
         Hosts::Free {
+            lags_ms: Default::default(),
             ranked,
             load: HostLoad::Full,
             displaceable: Displaceable::default(),
