@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use mesh30k_api::events::{CurvePoint, PlanAnswer, PlanRequest, Purpose, SelectedAgent};
 use mesh30k_arrival_core::event::{
-    ALL_AGENTS_PPM, ClassSet, DEFAULT_CONFIDENCE_PPM, Delivery, Event, HIT_GRID_MS, LeadTimeReport,
-    MAX_DIRECT_HOSTS, MINIMUM_LEAD_US, ParentMachine, PlanInputs, Preparation, Strategy, plan,
+    ALL_AGENTS_PPM, ArrivalParams, ClassSet, DEFAULT_CONFIDENCE_PPM, Delivery, Event, HIT_GRID_MS,
+    LeadTimeReport, MAX_DIRECT_HOSTS, MINIMUM_LEAD_US, ParentMachine, PlanInputs, Preparation,
+    Strategy, plan,
 };
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{AgentClass, Capabilities, SectorId};
@@ -71,7 +72,7 @@ impl Orchestrator {
         };
 
         let delivery = Delivery {
-            tree_us: tree_delay_us(&report, &programs),
+            tree_us: tree_delay_us(now, &report, &programs),
             paths: self.mesh.host_paths(),
         };
         let preparation = preparation(now, params, &programs, delivery);
@@ -234,13 +235,20 @@ fn inputs(request: &PlanRequest, agents: &[&AgentRecord]) -> PlanInputs {
     }
 }
 
-/// Returns a high quantile of the delay through the tree to `programs`, or `None` if the report
-/// cannot cover them. A host answers the probes for its programs at once, so their reported lead
-/// time is that delay.
-fn tree_delay_us(report: &LeadTimeReport, programs: &[&AgentRecord]) -> Option<i64> {
-    let classes = class_set(programs.iter().map(|agent| agent.class));
-    let delay_us = report.needed_us(classes, Strategy::Hold);
-    (delay_us > 0 && report.agents(classes) as usize >= programs.len()).then_some(delay_us)
+/// Returns the time in which the tree reaches 99 % of the agents in the classes of `programs`, or
+/// `None` if the report cannot cover them. A host answers the probes for its programs at once, so
+/// their reported lead time is the delay of the path.
+fn tree_delay_us(now: TimeUs, report: &LeadTimeReport, programs: &[&AgentRecord]) -> Option<i64> {
+    let inputs = PlanInputs {
+        target: None,
+        classes: class_set(programs.iter().map(|agent| agent.class)),
+        strategy: Strategy::AtOnce,
+        confidence_ppm: DEFAULT_CONFIDENCE_PPM,
+        weight_milli: 0,
+        slack_us: 0,
+    };
+    let tree = plan(now, report, &ArrivalParams::default(), &inputs).ok()?;
+    (tree.needs_us > 0 && tree.agents as usize >= programs.len()).then_some(tree.needs_us)
 }
 
 fn preparation(

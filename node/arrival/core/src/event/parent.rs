@@ -386,8 +386,11 @@ impl ParentMachine {
             return Vec::new();
         };
 
-        // Progress reports have no revision, so the one with more answers is the newer one.
-        let order = |report: &AggregatedAck| (report.tally.trinary().answered(), report.sent_at);
+        // Progress reports have no revision, so the one with more answers is the newer one. A batch
+        // of answers can cause two reports of readiness at the same time.
+        let order = |AggregatedAck { tally, sent_at, .. }: &AggregatedAck| {
+            (tally.trinary().answered(), *sent_at, tally.ready)
+        };
         if child.summary.is_some()
             || child
                 .progress

@@ -49,7 +49,7 @@ const NOTICE_MAX_MS: u32 = 3_600_000;
 /// What an orchestrator has measured about the way to its programs.
 #[derive(Clone, Copy, Debug)]
 pub struct Delivery<'a> {
-    /// A high quantile of the delay through the event tree, or `None` if the tree has not reported.
+    /// The predicted delay through the event tree, or `None` if the tree has not reported.
     pub tree_us: Option<i64>,
     pub paths: &'a HostPaths,
 }
