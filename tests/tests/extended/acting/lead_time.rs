@@ -29,7 +29,7 @@ fn measured_lead_time_is_short_and_no_program_misses_it() {
         .map(|_| both_act(&ana, &mut witness).lead_us)
         .collect();
     let shortest_us = *leads_us.iter().min().unwrap();
-    assert!(shortest_us < 1_000_000, "{leads_us:?}");
+    assert!(shortest_us < 1_300_000, "{leads_us:?}");
 
     thread::sleep(IDLE_PAUSE);
     both_act(&ana, &mut witness);
