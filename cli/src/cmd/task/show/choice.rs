@@ -8,10 +8,10 @@ use crate::member_names::MemberNames;
 
 /// Returns the timeline's stage and detail for the chosen copy, and then for each other one.
 pub(super) fn rows(choice: &Choice, names: &MemberNames) -> Vec<(&'static str, String)> {
-    let host = names.of_node(choice.chosen.host);
+    let host = host_of(&choice.chosen, names);
     let mut rows = vec![("chose", format!("{host}: {}", expected(&choice.chosen)))];
     for copy in &choice.left {
-        let host = names.of_node(copy.estimate.host);
+        let host = host_of(&copy.estimate, names);
         let reason = reason(copy.reason);
         rows.push((
             "left",
@@ -19,6 +19,10 @@ pub(super) fn rows(choice: &Choice, names: &MemberNames) -> Vec<(&'static str, S
         ));
     }
     rows
+}
+
+fn host_of(estimate: &CallEstimate, names: &MemberNames) -> String {
+    names.replace_in(&format!("node {}", estimate.host))
 }
 
 const fn reason(reason: LeftReason) -> &'static str {

@@ -189,7 +189,8 @@ fn recovery_is_noticed_while_the_other_copy_is_as_slow() {
 
 #[test]
 fn report_of_speed_wins_calls_in_a_private_mesh_and_only_a_probe_elsewhere() {
-    for (network, expected) in [(NetworkKind::Private, 0), (NetworkKind::Public, 12)] {
+    // The cheap copy gets one probe in a private mesh, and elsewhere all calls until the other's.
+    for (network, expected) in [(NetworkKind::Private, 1), (NetworkKind::Public, 12)] {
         let mut caller = Caller::new(network);
         caller.reports_ms = [Some(2_000), Some(200)];
         assert_eq!(caller.calls(20, [Some(2_000), Some(200)]), expected);

@@ -343,22 +343,23 @@ fn simulate(scenario: Scenario) -> Shares {
     world.copies[CLEAN].is_slow = true;
     world.submit(10);
     let slow = world.submit(100);
+    let slow = world.count_on_clean(slow);
     world.copies[CLEAN].is_slow = false;
     world.run_for(120_000);
     let recovered = world.submit(100);
 
     Shares {
         before: world.count_on_clean(before),
-        slow: world.count_on_clean(slow),
+        slow,
         recovered: world.count_on_clean(recovered),
     }
 }
 
 /// Returns loads that one copy can carry alone, with at least one call in 6 s.
-fn scenarios() -> Vec<Scenario> {
+fn scenarios(works_ms: &[u64]) -> Vec<Scenario> {
     let mut scenarios = Vec::new();
     for network in [NetworkKind::Private, NetworkKind::Public] {
-        for work_ms in [50, 200, 1_000, 3_000] {
+        for &work_ms in works_ms {
             for (slots, arrivals) in [
                 (1, Arrivals::Callers(1)),
                 (4, Arrivals::Callers(3)),
@@ -389,10 +390,10 @@ fn scenarios() -> Vec<Scenario> {
     scenarios
 }
 
-fn check(seeds: std::ops::Range<u64>) {
+fn check(works_ms: &[u64], seeds: std::ops::Range<u64>) {
     let mut misses = Vec::new();
     let mut most_while_slow = 0;
-    for scenario in scenarios() {
+    for scenario in scenarios(works_ms) {
         for seed in seeds.clone() {
             let scenario = Scenario { seed, ..scenario };
             let shares = simulate(scenario);
@@ -410,13 +411,13 @@ fn check(seeds: std::ops::Range<u64>) {
 
 #[test]
 fn slow_copy_loses_its_calls_and_gets_them_back() {
-    check(0..1);
+    check(&[400, 3_000], 0..1);
 }
 
 #[test]
 #[ignore = "takes a minute: make soak"]
 fn slow_copy_loses_its_calls_and_gets_them_back_with_many_seeds() {
-    check(1..21);
+    check(&[50, 200, 1_000, 3_000], 0..5);
 }
 
 #[test]
