@@ -1,6 +1,7 @@
 //! The handle through which the rest of the node calls the arrival thread.
 
 mod conflicts;
+mod saving;
 mod subscribers;
 
 use std::collections::BTreeMap;
@@ -21,16 +22,15 @@ use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_types::time::TimeUs;
-use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+pub use self::saving::save_reports;
 use super::directory::Directory;
 use super::mailbox::Sender;
 use super::orchestrator::{Admission, OrchestratorRequest, PlanParams};
 use super::participation::ParticipationRecord;
 use super::refusal::EventError;
-use super::report::Reports;
 use super::shared::Shared;
 use super::thread::Input;
 use super::view::RulesSource;
@@ -293,15 +293,6 @@ impl ArrivalHandle {
             self.0.shared.count("inputs_full");
             self.0.shared.metrics.count_drops("arrival", 1);
         }
-    }
-
-    pub(super) fn shared_reports(&self) -> &Mutex<Reports> {
-        &self.0.shared.reports
-    }
-
-    /// Returns a receiver that is notified after each change of a report.
-    pub(super) fn report_changes(&self) -> watch::Receiver<u64> {
-        self.0.shared.changed.subscribe()
     }
 
     fn refresh_rules(&self) -> Result<(), EventError> {

@@ -72,13 +72,13 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
 
 pub use directory::{Directory, DirectoryEntry};
-pub use handle::{ArrivalHandle, follow_rules, serve};
+pub use handle::{ArrivalHandle, follow_rules, save_reports, serve};
 pub use harness::Harness;
 pub use orchestrator::Admission;
 pub use participation::ParticipationRecord;
 pub use programs::{DeliveredNotice, Programs, StagedContext, SubscriberError};
 pub use refusal::EventError;
-pub use report::{SavedReports, is_emulated, save_reports};
+pub use report::{SavedReports, is_emulated};
 pub use topology::Selection;
 pub use view::{ArrivalClock, KeySource, Link, MeshView, Now, P2pLink, Rules, RulesSource};
 pub use warm_up::WarmUp;

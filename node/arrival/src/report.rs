@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tracing::debug;
 
 use self::agents::Counts;
-pub use self::saved::{SavedReports, save_reports};
+pub use self::saved::SavedReports;
 use super::directory::Directory;
 
 /// Maximum number of reports kept. Reports of unexpired events are never evicted.

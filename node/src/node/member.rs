@@ -174,7 +174,13 @@ pub(super) async fn start_member(
         gateway.models().clone(),
         data.path(),
     );
-    schedule::start(&gateway, data.path(), api.address, stop);
+    schedule::start(
+        gateway.scores().clone(),
+        Arc::clone(&tasks.context().services),
+        data.path(),
+        api.address,
+        stop,
+    );
 
     let conflicts = mesh30k_repair::conflicts::start(
         data.conflicts(),
@@ -502,7 +508,7 @@ fn serve_events(
         |(arrival, finals, stop)| Box::pin(arrival::follow_rules(arrival, finals, stop)),
     );
 
-    let saved = arrival::SavedReports::restore(store.clone(), arrival);
+    let saved = arrival.restore_reports(store.clone());
     spawn_restarted(
         "event-reports",
         (arrival.clone(), Arc::new(saved.into()), stop.clone()),

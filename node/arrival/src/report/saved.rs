@@ -4,16 +4,12 @@
 //! mirrors [`Reports`], so it has the same limits. The arrival thread never waits for the disk.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_home::store::{Batch, Store, StoreError, Table};
-use mesh30k_runtime::supervise::spawn_blocking;
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
 use super::{ReportEntry, Reports};
-use crate::handle::ArrivalHandle;
 
 /// The reports in the node's store.
 pub struct SavedReports {
@@ -23,13 +19,8 @@ pub struct SavedReports {
 }
 
 impl SavedReports {
-    /// Loads the stored reports into `handle`. Call this before the node starts events. Blocks on
-    /// disk I/O.
-    pub fn restore(store: Store, handle: &ArrivalHandle) -> Self {
-        Self::load(store, handle.shared_reports())
-    }
-
-    pub(super) fn load(store: Store, reports: &Mutex<Reports>) -> Self {
+    /// Adds the stored reports to `reports`.
+    pub(crate) fn load(store: Store, reports: &Mutex<Reports>) -> Self {
         let mut entries = Vec::new();
         for stored in store.scan(Table::EventReports, &[]) {
             match stored.and_then(|(_, json)| decode(&json)) {
@@ -49,7 +40,7 @@ impl SavedReports {
 
     /// Writes the reports that have changed, and deletes the evicted ones. After an error, the next
     /// call tries all of that again.
-    pub(super) fn save(&mut self, reports: &Mutex<Reports>) -> Result<(), StoreError> {
+    pub(crate) fn save(&mut self, reports: &Mutex<Reports>) -> Result<(), StoreError> {
         // Encode outside the lock, which the arrival thread needs.
         let mut revisions = BTreeMap::new();
         let mut changed = Vec::new();
@@ -81,29 +72,4 @@ impl SavedReports {
 
 fn decode(json: &[u8]) -> Result<(EventId, ReportEntry), StoreError> {
     serde_json::from_slice(json).map_err(StoreError::Undecodable)
-}
-
-/// Saves the reports of `handle` after each change, until `stop` is cancelled.
-pub async fn save_reports(
-    handle: &ArrivalHandle,
-    saved: &Arc<Mutex<SavedReports>>,
-    stop: &CancellationToken,
-) {
-    let mut changes = handle.report_changes();
-    loop {
-        let is_last = stop.is_cancelled();
-        let handle = handle.clone();
-        let saved = Arc::clone(saved);
-        let save = move || saved.lock().save(handle.shared_reports());
-        // The supervisor has already logged any panic.
-        if let Ok(Err(error)) = spawn_blocking("event-reports-save", save).await {
-            tracing::warn!(rate_limited = true, %error, "cannot save event reports; a restart would lose them");
-        }
-
-        if is_last {
-            return;
-        }
-        // The handle keeps the sender alive, so this waits for a change or the stop.
-        drop(stop.run_until_cancelled(changes.changed()).await);
-    }
 }
