@@ -369,7 +369,7 @@ impl Host {
             }
         }
 
-        subscribers.set_has_mesh_time(now.bound_us.is_some());
+        subscribers.set_clock_bound_us(now.bound_us);
         for ended in subscribers.poll(
             now.mesh,
             &Agents {

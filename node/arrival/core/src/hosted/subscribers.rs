@@ -34,6 +34,10 @@ use crate::event::{Event, EventId, Miss, MissReason};
 /// Programs are told to go this long before T. This is longer than the quiet period around another
 /// event's T, during which the host answers no poll.
 const GO_AHEAD_US: i64 = 300_000;
+/// Programs start after T by the error bound of their host's clock, so that the error cannot make
+/// them early, but by at most this long. Over a long link, the bound is half the round trip, while
+/// the error is about a millisecond.
+const GUARD_MAX_US: u32 = 2_000;
 /// An agent that wakes more than this long after T does not act.
 pub const LATE_MAX_US: i64 = 1_000_000;
 /// Agents that are enrolled within this interval share a notice, although each cluster lead sends
@@ -147,11 +151,11 @@ impl Subscribers {
         }
     }
 
-    /// Sets whether the host knows mesh time. No agent prepares until it does, for example just
-    /// after a restart. Call this before each [`Self::poll`].
-    pub fn set_has_mesh_time(&mut self, has_mesh_time: bool) {
+    /// Sets the error bound of the host's mesh time. No agent prepares while there is none, for
+    /// example just after a restart. Call this before each [`Self::poll`].
+    pub fn set_clock_bound_us(&mut self, bound_us: Option<u32>) {
         for delivery in self.deliveries.values_mut() {
-            delivery.has_mesh_time = has_mesh_time;
+            delivery.clock_bound_us = bound_us;
         }
     }
 

@@ -11,7 +11,9 @@ use super::super::rate_limit::HourlyLimit;
 use super::super::report::{Report, ReportState};
 use super::participant::{Effect, Participant};
 use super::sessions::{SessionId, Sessions};
-use super::{AttachedAgents, BATCH_US, GO_AHEAD_US, Handler, HostTime, LATE_MAX_US, Progress};
+use super::{
+    AttachedAgents, BATCH_US, GO_AHEAD_US, GUARD_MAX_US, Handler, HostTime, LATE_MAX_US, Progress,
+};
 use crate::event::{Event, EventId, Miss, MissReason};
 
 /// Programs get at least this long to prepare, if the event arrives early enough.
@@ -53,7 +55,8 @@ pub(super) struct Delivery {
     next_timer: Timer,
     /// False until the orchestrator says that the minimum is met.
     may_go: bool,
-    pub(super) has_mesh_time: bool,
+    /// `None` while the host does not know mesh time.
+    pub(super) clock_bound_us: Option<u32>,
     has_context: bool,
     /// `None` while the context is being fetched.
     pub(super) context: Option<Result<(), Miss>>,
@@ -76,7 +79,7 @@ impl Delivery {
             expires: event.expires().max(event.target.plus_us(LATE_MAX_US)),
             next_timer: Timer::Go,
             may_go: event.minimum == 0 || event.orchestrator.is_none(),
-            has_mesh_time: true,
+            clock_bound_us: Some(0),
             has_context: event.context.is_some(),
             context: event.context.is_none().then_some(Ok(())),
             participants: BTreeMap::new(),
@@ -118,9 +121,10 @@ impl Delivery {
     pub(super) fn deliver(&mut self, now: HostTime, session: SessionId, outbox: &mut Outbox) {
         let target = self.target;
         let is_go_due = self.may_go && target.since_us(now.mesh) <= GO_AHEAD_US;
+        let guard_us = self.clock_bound_us.unwrap_or(u32::MAX).min(GUARD_MAX_US);
         if now.mesh < target {
             self.update_token(session.token, outbox, |participant| {
-                participant.on_poll(now, target, session, is_go_due)
+                participant.on_poll(now, target, session, is_go_due, guard_us)
             });
         }
     }
@@ -207,7 +211,7 @@ impl Delivery {
 
     fn admit_at(&self) -> Option<MeshTimeUs> {
         let batch_end = self.batch_start?.plus_us(BATCH_US);
-        let earliest = if self.has_mesh_time && self.context.is_some() {
+        let earliest = if self.clock_bound_us.is_some() && self.context.is_some() {
             self.prepare_at
         } else {
             self.target

@@ -26,7 +26,7 @@ enum Phase {
         since: MeshTimeUs,
     },
     Ready,
-    /// The program was told to go at time `go_sent_at`.
+    /// The program was told to go at time `go_sent_at`. `at_us` was T on the wall clock then.
     Going {
         go_sent_at: MeshTimeUs,
         at_us: i64,
@@ -80,13 +80,15 @@ impl Participant {
         }
     }
 
-    /// Handles an open poll before T, by a session that has the agent's token.
+    /// Handles an open poll before T, by a session that has the agent's token. A go is for
+    /// `guard_us` after T.
     pub(super) fn on_poll(
         &mut self,
         now: HostTime,
         target: MeshTimeUs,
         session: SessionId,
         is_go_due: bool,
+        guard_us: u32,
     ) -> Vec<Effect> {
         let at_us = now.wall_at(target);
         match self.phase {
@@ -103,6 +105,7 @@ impl Participant {
                     go_sent_at: now.mesh,
                     at_us,
                 };
+                let at_us = at_us.saturating_add(guard_us.into());
                 vec![Effect::Tell(session, Instruction::Go { at_us })]
             }
             _ => Vec::new(),

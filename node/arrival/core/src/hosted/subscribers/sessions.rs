@@ -25,7 +25,8 @@ pub struct SessionId {
     pub name: Hash,
 }
 
-/// What a program must do. `at_us` is the target time on the wall clock.
+/// What a program must do. `at_us` is the target time on the wall clock. That of a go also allows
+/// for the clock's error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instruction {
     Prepare { at_us: i64 },

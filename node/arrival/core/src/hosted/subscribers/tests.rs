@@ -207,15 +207,46 @@ fn program_that_dies_between_polls_is_not_said_to_be_preparing() {
 fn preparation_waits_for_mesh_time() {
     let mut scene = Scene::new(0, T);
     scene.enrol(0);
-    scene.host.set_has_mesh_time(false);
+    scene.host.set_clock_bound_us(None);
     assert_eq!(scene.at(GO - 2).told(0), []);
-    scene.host.set_has_mesh_time(true);
+    scene.host.set_clock_bound_us(Some(0));
     assert_eq!(
         scene.at(GO - 1).told(0),
         [Instruction::Prepare {
             at_us: T + AHEAD_US
         }]
     );
+}
+
+#[test]
+fn go_allows_for_the_clock_error_and_the_report_shows_the_delay() {
+    for (bound_us, delay_us) in [(Some(150), 150), (Some(75_000), 2_000), (None, 2_000)] {
+        let mut scene = Scene::ready();
+        scene.host.set_clock_bound_us(bound_us);
+        let at_us = T + delay_us + AHEAD_US;
+        assert_eq!(scene.at(GO).told(0), [Instruction::Go { at_us }]);
+
+        scene.at(T + delay_us).steps();
+        scene.report(0, 0, ReportState::Started, Some(T + delay_us));
+        assert_eq!(scene.steps(), [Progress::Started(MeshTimeUs(T + delay_us))]);
+    }
+}
+
+#[test]
+fn full_host_gets_one_notice_for_each_phase() {
+    const AGENTS: u64 = 3_200;
+    let sizes = |notices: Vec<SessionNotice>| -> Vec<u64> {
+        notices.iter().map(|it| it.agents.len() as u64).collect()
+    };
+
+    let mut scene = Scene::new(AGENTS, T);
+    assert_eq!(sizes(scene.poll(0)), [AGENTS]);
+    for agent in 0..AGENTS {
+        scene.report(0, agent, ReportState::Ready, None);
+    }
+    assert_eq!(sizes(scene.at(GO).poll(0)), [AGENTS]);
+    scene.host.cancel(scene.event.id, (0..AGENTS).map(AgentId));
+    assert_eq!(sizes(scene.poll(0)), [AGENTS]);
 }
 
 #[test]
