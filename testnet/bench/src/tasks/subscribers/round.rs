@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::events::{EventAgentRow, ON_TIME_US, PlanAnswer};
 use mesh30k_arrival_core::event::EventId;
-use mesh30k_client::events::Started;
 use serde::Deserialize;
 
 use super::super::private_mesh::PrivateMesh;
@@ -32,7 +31,7 @@ struct Broadcast {
 struct Action {
     acted_us: i64,
     prepared_us: Option<i64>,
-    /// T by the clock of the agent's node. Only the Rust program logs it.
+    /// The start time that the agent's node gave it. Only the Rust program logs it.
     due_us: Option<i64>,
 }
 
@@ -45,9 +44,10 @@ pub(super) struct Round {
     prepare_us: Option<i64>,
     /// Each logged start minus T.
     errors_us: Vec<i64>,
-    /// For each agent, T by its node's clock minus the true T.
-    clock_errors_us: Vec<i64>,
-    /// For each agent, its start minus T by its node's clock.
+    /// For each agent, the start time that its node gave it minus the true T. This is the error of
+    /// the node's clock, plus the node's allowance for that error.
+    timer_offsets_us: Vec<i64>,
+    /// For each agent, its start minus the time that its node gave it.
     wake_delays_us: Vec<i64>,
     /// The distance between each reported start and the logged one.
     differences: Vec<Duration>,
@@ -87,22 +87,27 @@ impl Round {
 
     /// Measures an event by the log alone. Fails if an agent acts twice, or before the time that its
     /// node gave it.
-    pub(super) fn of_log(started: &Started, log: &str, agents: usize) -> Result<Self> {
+    pub(super) fn of_log(
+        event: EventId,
+        (planned_us, at_us): (i64, i64),
+        log: &str,
+        agents: usize,
+    ) -> Result<Self> {
         let mut round = Self {
             agents,
-            lead_us: started.at_us - started.plan.now_us,
+            lead_us: at_us - planned_us,
             ..Self::default()
         };
 
-        for (name, action) in parse_log(log, &started.id.to_string())? {
+        for (name, action) in parse_log(log, &event.to_string())? {
             let due_us = action.due_us.context("a log line is too short")?;
             let delay_us = action.acted_us - due_us;
             ensure!(delay_us >= 0, "{name} acted {} µs early", -delay_us);
 
-            let prepare_us = action.prepared_us.map(|us| us - started.plan.now_us);
+            let prepare_us = action.prepared_us.map(|us| us - planned_us);
             round.prepare_us = round.prepare_us.max(prepare_us);
-            round.errors_us.push(action.acted_us - started.at_us);
-            round.clock_errors_us.push(due_us - started.at_us);
+            round.errors_us.push(action.acted_us - at_us);
+            round.timer_offsets_us.push(due_us - at_us);
             round.wake_delays_us.push(delay_us);
         }
         Ok(round)
@@ -274,12 +279,12 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
     let pooled = |of: fn(&Round) -> &Vec<i64>| rounds.iter().flat_map(of).copied().collect();
     add_ranks(
         report,
-        "node's clock behind",
-        pooled(|round| &round.clock_errors_us),
+        "timer set after T",
+        pooled(|round| &round.timer_offsets_us),
     );
     add_ranks(
         report,
-        "start after the node's T",
+        "start after the timer",
         pooled(|round| &round.wake_delays_us),
     );
 
@@ -359,6 +364,21 @@ mod tests {
             2
         );
         assert!(parse_log("e1 a 5\ne1 a 6\n", "e1").is_err());
+    }
+
+    #[test]
+    fn log_alone_shows_early_and_missing_actions() {
+        let id = EventId([1; 16]);
+        let measure = |lines: &[&str]| {
+            let log: String = lines.iter().map(|line| format!("{id} {line}\n")).collect();
+            Round::of_log(id, (0, 1_000), &log, 4)
+        };
+
+        let round = measure(&["a 950 10 900", "b 12000 20 1100"]).unwrap();
+        assert_eq!(round.errors_us, [-50, 11_000]);
+        assert_eq!(round.timer_offsets_us, [-100, 100]);
+        assert_eq!(round.on_time_percent(), 25.0);
+        assert!(measure(&["a 1099 10 1100"]).is_err());
     }
 
     #[test]

@@ -182,7 +182,8 @@ impl World {
     fn summarise(&self, sent: &[Sent], log: &str, report: &mut TaskReport) -> Result<()> {
         let mut rounds = Vec::new();
         for Sent { started, .. } in sent {
-            let round = Round::of_log(started, log, self.subscribers);
+            let times_us = (started.plan.now_us, started.at_us);
+            let round = Round::of_log(started.id, times_us, log, self.subscribers);
             rounds.push(round.with_context(|| format!("event {}", started.id))?);
         }
         round::summarise(&rounds, report);
