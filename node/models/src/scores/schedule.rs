@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -22,15 +23,13 @@ use mesh30k_platform::files::if_present;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn_restarted;
-use mesh30k_tasks::{blocking, now};
+use mesh30k_tasks::{Services, blocking, now};
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::Scores;
 use super::outvoted::Alarm;
-use crate::Gateway;
-use crate::calls::Models;
 
 /// The directory with one folder for each saved set, in the node's data directory.
 pub const CHECKS_DIR: &str = "checks";
@@ -58,7 +57,7 @@ type Schedules = BTreeMap<AgentName, Result<Schedule, FileError>>;
 
 struct Scheduler {
     scores: Scores,
-    models: Models,
+    services: Arc<Services>,
     folder: PathBuf,
     api: SocketAddr,
     started: TimeMs,
@@ -71,10 +70,16 @@ struct Scheduler {
 }
 
 /// Repeats the scheduled checks in `data_dir` until `stop` is cancelled. `api` is the node's own.
-pub fn start(gateway: &Gateway, data_dir: &Path, api: SocketAddr, stop: &CancellationToken) {
+pub fn start(
+    scores: Scores,
+    services: Arc<Services>,
+    data_dir: &Path,
+    api: SocketAddr,
+    stop: &CancellationToken,
+) {
     let scheduler = Scheduler {
-        scores: gateway.scores().clone(),
-        models: gateway.models().clone(),
+        scores,
+        services,
         folder: data_dir.join(CHECKS_DIR),
         api,
         started: now(),
@@ -173,7 +178,9 @@ impl Scheduler {
         tracing::debug!(%agent, lost, votes, checks = sets.len(), "acting on an outvoted server");
         if sets.is_empty() {
             let observation = Observation::Outvoted { lost, votes };
-            self.models.suspect(Suspicion::new(agent, observation));
+            self.services
+                .arrival
+                .suspect(Suspicion::new(agent, observation));
         }
 
         // A check asks councils too. One that has ended since the alarm need not run again.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of sides that a record lists.
 pub const SIDES_MAX: usize = 5;
 /// Maximum number of members that a record names, over all of its sides.
-const MEMBERS_MAX: usize = 10;
+const MEMBERS_MAX: usize = 8;
 /// Maximum number of callers in a record.
 const CALLERS_MAX: usize = 8;
 /// The length of [`Hash::short`].

@@ -38,7 +38,6 @@ use mesh30k_api::search::DescribedRow;
 use mesh30k_api::tokens::CallSettings;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, MemberName, NodeId, Uftns};
-use mesh30k_membership_core::conflict::Suspicion;
 use mesh30k_models_core::calls::{
     MODEL_ID_BYTES_MAX, ModelAddress, Owners, Router, agent_name_of, check_request_size,
     is_candidate, large_request_bytes,
@@ -263,11 +262,6 @@ impl Models {
     /// Returns the quarantined agents that serve a model. It asks their hosts now.
     pub async fn list_quarantined(&self) -> Vec<ModelRow> {
         self.0.directory.quarantined(None).await
-    }
-
-    /// Queues a report for the conflict log.
-    pub(crate) fn suspect(&self, suspicion: Suspicion) {
-        self.0.context.services.arrival.suspect(suspicion);
     }
 
     pub(crate) fn quarantined_agents(&self) -> BTreeSet<AgentId> {

@@ -89,6 +89,11 @@ impl TaskRecord {
         } = group.comparison?;
 
         let parts = self.parts.len();
+        if agreeing == 0 {
+            let reason = "no part has succeeded, so there are no outputs to compare";
+            return Some(Failure::failed(reason));
+        }
+
         let silent = parts.saturating_sub(group.succeeded as usize);
         Some(Failure::failed(format!(
             "no output has a majority of two thirds, which is {} of {parts}: {agreeing} gave the \
