@@ -8,7 +8,7 @@ use mesh30k_tests::native::{Lab, exits, ok, path, read};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
-const QUESTION: &str = "private-question";
+const QUESTION: &str = "secret-question";
 
 pub(super) fn majority_of_agents_wins_and_an_operator_settles(lab: &Lab) {
     let [ana, ben, _] = &lab.members;
