@@ -52,10 +52,14 @@ impl<E: Effects> Driver<'_, E> {
             Ok(obtained) => {
                 // The time ends with the delivery, so that a prepayment does not count.
                 let elapsed_ms = attempt.delivered_at.unwrap_or(now).since_ms(call.at);
-                let work_ms = match obtained.result.run {
-                    // Only a free call may wait in its host's queue, and such a host is trusted.
-                    Some(run) if attempt.spec.is_free => elapsed_ms.min(run.wall_us / 1_000),
-                    _ => elapsed_ms.saturating_sub(attempt.spec.target.candidate.latency_ms),
+                let run = obtained.result.run;
+                let reported_ms = run.map_or(elapsed_ms, |run| run.wall_us / 1_000);
+                // A free call may wait for long in its host's queue, but such a host is trusted.
+                let work_ms = if attempt.spec.is_free {
+                    elapsed_ms.min(reported_ms)
+                } else {
+                    let round_trip_ms = attempt.spec.target.candidate.latency_ms;
+                    call.paid_work_ms(elapsed_ms.saturating_sub(round_trip_ms), reported_ms)
                 };
                 CallEnd::Answered { work_ms }
             }

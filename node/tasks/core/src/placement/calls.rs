@@ -1,6 +1,6 @@
 //! Latency-aware load balancing between the copies of an attached agent.
 //!
-//! A requester times its own calls, which works on any network, and which no host can forge.
+//! A requester times its own calls, which works on any network, and which a host can hardly forge.
 //! [`ObservedCalls::estimate`] gives each candidate of a survey a [`WorkTime`], to which the
 //! scheduler adds the round trip and the queue.
 //!
@@ -31,6 +31,8 @@ const FAILURES_MIN: usize = 2;
 const PROBE_EVERY_CALLS: u64 = 12;
 /// A copy gets a probe no sooner than this after its last call.
 const PROBE_AFTER_MS: u64 = 30_000;
+/// A host refuses a paid call that has found no free slot for this long.
+const PAID_WAIT_MS: u64 = 500;
 /// Inputs below this size are alike. Each further size class is four times as wide.
 const SMALL_INPUT_BYTES: u64 = 1_024;
 
@@ -56,6 +58,8 @@ pub struct StartedCall {
     pub at: TimeMs,
     /// True if the copy had been passed over for so long that its history is out of date.
     is_return: bool,
+    /// True if the copy was working on another call of this node.
+    is_concurrent: bool,
 }
 
 /// How a call has ended.
@@ -123,6 +127,17 @@ impl CallKind {
         let size_class = (input_bytes / SMALL_INPUT_BYTES).checked_ilog(4);
         let kind = encode(&(agents.name, agents.skill, size_class));
         Self(Hash::derive("mesh30k call kind v1", &[&kind]))
+    }
+}
+
+impl StartedCall {
+    /// Returns the work time of a paid call that took `elapsed_ms` besides its round trip.
+    ///
+    /// A call may wait briefly behind this node's own calls, which does not make its copy slow. Only
+    /// for that wait does the `reported_ms` of its host count.
+    pub fn paid_work_ms(&self, elapsed_ms: u64, reported_ms: u64) -> u64 {
+        let wait_ms_max = if self.is_concurrent { PAID_WAIT_MS } else { 0 };
+        reported_ms.clamp(elapsed_ms.saturating_sub(wait_ms_max), elapsed_ms)
     }
 }
 
@@ -247,7 +262,8 @@ impl ObservedCalls {
         let mut copies = self.0.remove(&kind.0).unwrap_or_default();
         let mut history = copies.histories.remove(&agent).unwrap_or_default();
 
-        let is_return = history.running.is_empty() && copies.is_long_ago(history.called);
+        let is_concurrent = !history.running.is_empty();
+        let is_return = !is_concurrent && copies.is_long_ago(history.called);
         history.called = copies.calls;
         history.called_at = now;
         if history.running.len() < RUNNING_MAX {
@@ -261,6 +277,7 @@ impl ObservedCalls {
             agent,
             at: now,
             is_return,
+            is_concurrent,
         }
     }
 

@@ -198,6 +198,15 @@ fn report_of_speed_wins_calls_in_a_private_mesh_and_only_a_probe_elsewhere() {
 }
 
 #[test]
+fn report_shortens_a_paid_call_only_by_its_wait_behind_own_calls() {
+    let mut caller = Caller::new(NetworkKind::Public);
+    let [first, second] = [(); 2].map(|()| caller.start(CHEAP));
+    assert_eq!(first.paid_work_ms(2_000, 1), 2_000);
+    assert_eq!(second.paid_work_ms(2_000, 1), 1_500);
+    assert_eq!(second.paid_work_ms(400, 200), 200);
+}
+
+#[test]
 fn false_report_of_speed_earns_one_call() {
     let mut caller = Caller::new(NetworkKind::Public);
     caller.reports_ms = [None, Some(1)];

@@ -15,8 +15,6 @@ use crate::schedule::recent_failures::RecentFailures;
 
 /// The interval at which a driver without a running call is polled.
 const TICK_MS: u64 = 50;
-/// A host refuses a paid call that has found no free slot for this long.
-const PAID_WAIT_MS: u64 = 500;
 /// The copy on cleaner power, which wins a tie.
 const CLEAN: usize = 0;
 
@@ -292,7 +290,10 @@ impl<'a> World<'a> {
         for (sequence, started, _) in running.extract_if(.., |(.., end)| *end <= now) {
             let (mut dispatcher, call) = self.drivers.remove(&sequence).unwrap();
             let call = call.unwrap();
-            let work_ms = now.since_ms(if is_paid { call.at } else { started });
+            let mut work_ms = now.since_ms(started);
+            if is_paid {
+                work_ms = call.paid_work_ms(now.since_ms(call.at), work_ms);
+            }
             self.observed
                 .on_ended(call, CallEnd::Answered { work_ms }, now);
             let times_ms = (work_ms, dispatcher.on_attempt_ended(0, on, now));
