@@ -2,8 +2,8 @@
 //! one modelled program, and each event has a sender in another city.
 
 use mesh30k_arrival_core::event::{
-    ClassSet, Delivery, Event, EventId, HostMessage, Miss, MissReason, ParentMachine, Preparation,
-    Strategy,
+    ClassSet, DEFAULT_CONFIDENCE_PPM, Delivery, Event, EventId, HostMessage, Miss, MissReason,
+    ParentMachine, PlanInputs, Preparation, Strategy,
 };
 use mesh30k_arrival_core::hosted::{
     AgentEnvironment as _, AttachedAgents, Handler, HostTime, Instruction, Report, ReportState,
@@ -164,10 +164,17 @@ impl World<'_> {
 
     fn planned_lead_us(&self) -> i64 {
         let now = self.mesh_now(Machine::Orchestrator);
-        let report = self.orchestrator.lead_time_report(now);
+        let inputs = PlanInputs {
+            target: None,
+            classes: ClassSet::MACHINES,
+            strategy: Strategy::AtOnce,
+            confidence_ppm: DEFAULT_CONFIDENCE_PPM,
+            weight_milli: 0,
+            slack_us: 0,
+        };
+        let tree = self.orchestrator.plan(now, &inputs).ok();
         let delivery = Delivery {
-            tree_us: Some(report.needed_us(ClassSet::MACHINES, Strategy::Hold))
-                .filter(|us| *us > 0),
+            tree_us: tree.map(|tree| tree.needs_us),
             paths: self.orchestrator.host_paths(),
         };
         let hosts = (1..).map(NodeId);
