@@ -44,6 +44,10 @@ const MECHANISMS: &[Mechanism] = &[
             ),
             ("testnet/src/process.rs", "redirects a node's log"),
             ("testnet/bench/src/tasks/map.rs", "extends a task's input"),
+            (
+                "testnet/bench/src/tasks/subscribers/group.rs",
+                "several programs share one log of actions",
+            ),
         ],
     },
     Mechanism {
