@@ -5,13 +5,14 @@ mod timing {
     use std::thread;
     use std::time::Duration;
 
+    use mesh30k_api::views::Question;
     use mesh30k_client::wallet::Wallet;
     use mesh30k_ledger::operation::{Operation, Transfer};
     use mesh30k_ledger::types::{AccountId, Uftns};
     use mesh30k_runtime::access::PUBLIC_READS;
     use mesh30k_testnet::links::Links;
     use mesh30k_tests::mesh::TestMesh;
-    use mesh30k_tests::public_port::Visitor;
+    use mesh30k_tests::public_port::{Answer, Visitor};
     use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, pause};
 
     /// Each reader sends as much as one prefix may.
@@ -23,6 +24,24 @@ mod timing {
     const WARM_UP: Duration = Duration::from_secs(1);
     const SLOWDOWN_MAX: f64 = 1.2;
     const FLOOD_MAX: Duration = Duration::from_secs(60);
+
+    enum Read {
+        Get(String),
+        /// What the command line asks. The ledger commits no block while it builds the witness.
+        Witness(Question),
+    }
+
+    impl Read {
+        fn send(&self, visitor: &mut Visitor) -> Answer {
+            match self {
+                Self::Get(target) => visitor.get(target),
+                Self::Witness(question) => {
+                    let body = serde_json::to_string(question).unwrap();
+                    visitor.send("POST", "/v1/proofs/answers", &body)
+                }
+            }
+        }
+    }
 
     /// From one prefix, most reads are refused. From ten, the gateway works on them.
     #[test]
@@ -51,13 +70,15 @@ mod timing {
         let url = mesh.gateway_url(leader);
         let wallet = mesh.wallet("alice", leader);
         let bob = mesh.account("bob");
-        let targets = [
-            format!("/v1/accounts/{bob}/funds"),
-            format!("/v1/accounts/{bob}/history"),
-            format!("/v1/proofs/accounts/{bob}"),
-            "/v1/blocks/latest".to_owned(),
-            "/v1/validators".to_owned(),
-            "/v1/carbon/summary".to_owned(),
+        let reads = [
+            Read::Get(format!("/v1/accounts/{bob}/funds")),
+            Read::Get(format!("/v1/accounts/{bob}/history")),
+            Read::Get(format!("/v1/proofs/accounts/{bob}")),
+            Read::Get("/v1/blocks/latest".to_owned()),
+            Read::Get("/v1/validators".to_owned()),
+            Read::Get("/v1/carbon/summary".to_owned()),
+            Read::Witness(Question::Account(bob)),
+            Read::Witness(Question::Validators {}),
         ];
 
         let mut quiet = Vec::new();
@@ -69,7 +90,7 @@ mod timing {
             thread::scope(|scope| {
                 let start = |number| {
                     let visitor = Visitor::from_prefix(&url, number % prefixes);
-                    scope.spawn(|| read(visitor, &targets, &is_over))
+                    scope.spawn(|| read(visitor, &reads, &is_over))
                 };
                 let readers = Vec::from_iter((0..READERS).map(start));
                 pause(WARM_UP);
@@ -110,15 +131,15 @@ mod timing {
     }
 
     /// Reads at the rate of one prefix's limit until `is_over`, and returns the statuses.
-    fn read(mut visitor: Visitor, targets: &[String], is_over: &AtomicBool) -> Vec<u16> {
+    fn read(mut visitor: Visitor, reads: &[Read], is_over: &AtomicBool) -> Vec<u16> {
         let rate = u32::try_from(PUBLIC_READS.of_prefix.requests_per_s).unwrap();
         let began = Stopwatch::start();
         let mut statuses = Vec::new();
-        for (sent, target) in (1..).zip(targets.iter().cycle()) {
+        for (sent, read) in (1..).zip(reads.iter().cycle()) {
             if is_over.load(Ordering::Relaxed) || began.elapsed() > FLOOD_MAX {
                 break;
             }
-            statuses.push(visitor.get(target).status);
+            statuses.push(read.send(&mut visitor).status);
             pause((Duration::from_secs(sent) / rate).saturating_sub(began.elapsed()));
         }
         statuses
