@@ -38,6 +38,6 @@ pub async fn save_reports(
             return;
         }
         // The handle keeps the sender alive, so this waits for a change or the stop.
-        drop(stop.run_until_cancelled(changes.changed()).await);
+        stop.run_until_cancelled(changes.changed()).await;
     }
 }

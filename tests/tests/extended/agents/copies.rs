@@ -1,7 +1,7 @@
 //! Two members attach copies of one program, and the preferred copy becomes ten times slower. The
 //! programs print their own names, which tells who has answered.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, thread};
 
 use mesh30k_api::accounts::AccountRow;
@@ -9,7 +9,7 @@ use mesh30k_api::tasks::{Choice, LeftReason, TimelineEntry, WorkSource};
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::{Background, unwrapped};
 use mesh30k_tests::member::{MESH, Member};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
 use serde_json::Value;
 
 const PROGRAM: &str = r#"cat > /dev/null; sleep "$(cat seconds)"; printf %s "$0""#;
@@ -202,7 +202,7 @@ mod timing {
             let probe = probe.expect("the slow copy gets no probe").choice.unwrap();
             assert_eq!(probe.left[0].reason, LeftReason::Probe, "{network}");
             set_work(&pool.ben, HEALTHY_SECONDS);
-            let recovered_at = Instant::now();
+            let recovered_at = Stopwatch::start();
             while pool.call().member != "ben" {
                 assert!(
                     recovered_at.elapsed() < Duration::from_secs(120),
