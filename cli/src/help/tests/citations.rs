@@ -42,7 +42,8 @@ const FOREIGN_OPTIONS: &str = "--batch-jobs --cap-add --cores --cpu-shares --del
     --merge --mesh --media-path --new-session --now --path --rpc --scenario --skip \
     --slot-save-path --strategy --target --unit --user-unit --epochs --lora --reranking --threads \
     --dashboard-address --master-addr --memory-limit --nnodes --no-dashboard --node-rank \
-    --no-same-owner --nthreads --git --sdm --script --system-site-packages";
+    --no-same-owner --nthreads --git --sdm --script --system-site-packages --lead-ms --try \
+    --servers-only";
 
 /// Returns the parser, with the global options copied to every command.
 fn built_parser() -> Command {
