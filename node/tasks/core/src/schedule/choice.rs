@@ -13,6 +13,7 @@ const LEFT_MAX: usize = 4;
 
 /// Why a call went to one of several copies of an agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CopyChoice")]
 pub struct Choice {
     pub chosen: CallEstimate,
     /// Up to four other copies, the fastest first.
