@@ -15,6 +15,7 @@ use serde_json::Value;
 const PROGRAM: &str = r#"cat > /dev/null; sleep "$(cat seconds)"; printf %s "$0""#;
 const HEALTHY_SECONDS: &str = "0.3";
 const SLOW_SECONDS: &str = "3";
+const CALLS_MAX: usize = 200;
 
 /// Ana calls, and the others attach the copies. Ben's is cleaner, and cheaper where calls are paid.
 struct Pool {
@@ -30,6 +31,13 @@ struct Answer {
     task: String,
     member: String,
     choice: Option<Choice>,
+}
+
+impl Answer {
+    /// Returns why the other copy did not get the call.
+    fn reason(&self) -> Option<LeftReason> {
+        Some(self.choice.as_ref()?.left.first()?.reason)
+    }
 }
 
 impl Pool {
@@ -121,11 +129,21 @@ impl Pool {
         (0..count).map(|_| self.call()).collect()
     }
 
-    /// Slows Ben's copy down. Returns the number of slow answers before Cleo's first one.
+    /// Slows Ben's copy down. Returns the number of slow answers until a call leaves it for that
+    /// reason. Cleo may get calls before that, whenever Ben's last heartbeat shows him busy.
     fn slow_down(&self) -> usize {
         set_work(&self.ben, SLOW_SECONDS);
-        let slow_calls = (0..10).position(|_| self.call().member == "cleo");
-        slow_calls.expect("ten calls have gone to the slow copy")
+        let mut slow_calls = 0;
+        for _ in 0..CALLS_MAX {
+            let answer = self.call();
+            if answer.member == "ben" {
+                slow_calls += 1;
+                assert!(slow_calls < 10, "ten calls have gone to the slow copy");
+            } else if slow_calls > 0 && answer.reason() == Some(LeftReason::Slower) {
+                return slow_calls;
+            }
+        }
+        panic!("none of {CALLS_MAX} calls has left Ben's copy for being slower");
     }
 }
 
