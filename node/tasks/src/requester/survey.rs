@@ -9,7 +9,10 @@ use mesh30k_agents::check_delegate;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, NodeId, Scope, Skill, Uftns};
+use mesh30k_ledger::types::{
+    AgentClass, AgentId, Capabilities, NodeId, Scope, Skill, TimeMs, Uftns,
+};
+use mesh30k_membership_core::impedance::QueueLoad;
 use mesh30k_membership_core::registry::{Breadth, Record, Shortage};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::dispatch::Coverage;
@@ -480,6 +483,21 @@ impl Surveyor<'_> {
         Ok(())
     }
 
+    /// Returns an agent's reported load, unless this node's own calls have shown a newer one.
+    fn current_load(&self, record: &Record) -> QueueLoad {
+        let load = record.impedance.load;
+        let Some(kind) = CallKind::of(self.submission, 0) else {
+            return load;
+        };
+        let mesh_now = self.context.services.mesh.now();
+        let age_us = mesh_now.since_us(record.last_heartbeat.wall);
+        let age_ms = u64::try_from(age_us / 1_000).unwrap_or(0);
+        let reported_at = TimeMs(monotonic().0.saturating_sub(age_ms));
+
+        let calls = self.context.observed_calls.lock();
+        calls.current_load(kind, record.agent, load, reported_at)
+    }
+
     fn add_agents(&self, survey: &mut Survey, ranked: &Shortlist) -> Result<(), StateError> {
         for (record, standing) in ranked {
             if self.reject_if_cycle(survey, record.agent) {
@@ -494,7 +512,7 @@ impl Surveyor<'_> {
                 latency_ms: self.context.observed(record).round_trip_ms.unwrap_or(0),
                 ..self.candidate(record.host, None, standing.is_established())?
             };
-            let candidate = agent_candidate(record, host);
+            let candidate = agent_candidate(record, self.current_load(record), host);
             self.add(
                 survey,
                 Target {
@@ -591,7 +609,7 @@ impl Surveyor<'_> {
 }
 
 /// Returns an attached agent as a candidate, given the candidate for its `host`.
-fn agent_candidate(record: &Record, host: Candidate) -> Candidate {
+fn agent_candidate(record: &Record, load: QueueLoad, host: Candidate) -> Candidate {
     Candidate {
         id: CandidateId {
             host: record.host,
@@ -599,8 +617,8 @@ fn agent_candidate(record: &Record, host: Candidate) -> Candidate {
         },
         rate: Uftns(record.price_uftns),
         slots: AGENT_SLOTS,
-        queued: record.impedance.load.depth(),
-        wait_ms: record.impedance.load.wait_ms.into(),
+        queued: load.depth(),
+        wait_ms: load.wait_ms.into(),
         work: reported_work(record),
         ..host
     }

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use hashlink::LruCache;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Hash, NetworkKind, TimeMs};
+use mesh30k_membership_core::impedance::QueueLoad;
 use mesh30k_membership_core::registry::Record;
 
 use crate::record::Submission;
@@ -95,6 +96,7 @@ struct History {
     /// The time and the value of [`Copies::calls`] at the start of the latest call.
     called_at: TimeMs,
     called: u64,
+    answered_at: Option<TimeMs>,
 }
 
 /// The result of a call, best first.
@@ -230,6 +232,30 @@ impl ObservedCalls {
         work_ms.saturating_sub(fastest_ms)
     }
 
+    /// Returns the load of a copy whose host has reported `load` at `reported_at`.
+    ///
+    /// A report stands until the next heartbeat, so its only call is often one of this node's that
+    /// has ended since. A later answer shows that the copy has a free slot.
+    pub fn current_load(
+        &self,
+        kind: CallKind,
+        agent: AgentId,
+        load: QueueLoad,
+        reported_at: TimeMs,
+    ) -> QueueLoad {
+        let copies = self.0.peek(&kind.0);
+        let Some(history) = copies.and_then(|copies| copies.histories.peek(&agent)) else {
+            return load;
+        };
+
+        let is_outdated = history.answered_at >= Some(reported_at);
+        if is_outdated && load.depth() == 1 && history.running.is_empty() {
+            QueueLoad::default()
+        } else {
+            load
+        }
+    }
+
     /// Returns the candidate that gets the next call as a probe, if one is due. The candidates take
     /// turns, and all of them together get at most one call in twelve.
     pub fn take_probe(
@@ -325,8 +351,11 @@ impl History {
             CallEnd::Interrupted if self.is_overdue(elapsed_ms) => Sample::Took(elapsed_ms),
             CallEnd::Interrupted | CallEnd::NotStarted => return,
         };
-        if call.is_return && matches!(end, CallEnd::Answered { .. }) {
-            self.samples.clear();
+        if matches!(end, CallEnd::Answered { .. }) {
+            self.answered_at = Some(now);
+            if call.is_return {
+                self.samples.clear();
+            }
         }
         if self.samples.len() == SAMPLES_MAX {
             self.samples.pop_front();

@@ -1,4 +1,4 @@
-use mesh30k_ledger::types::{NetworkKind, TimeMs};
+use mesh30k_ledger::types::NetworkKind;
 use mesh30k_membership_core::test_support::{registration, report};
 use mesh30k_tasks_core::placement::calls::ObservedCalls;
 use mesh30k_tasks_core::schedule::Scheduler;
@@ -42,6 +42,7 @@ fn agent(number: u64, work_us: u64, price_uftns: u64) -> Candidate {
             price_uftns,
             ..record
         },
+        QueueLoad::default(),
         host,
     )
 }

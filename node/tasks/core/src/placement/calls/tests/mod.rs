@@ -110,6 +110,30 @@ impl Caller {
 }
 
 #[test]
+fn answer_outdates_an_earlier_report_of_a_single_call() {
+    let mut caller = Caller::new(NetworkKind::Public);
+    caller.call_on(CHEAP, 400, CallEnd::Answered { work_ms: 400 });
+    let depth = |caller: &Caller, number, queued, reported_ms| {
+        let load = QueueLoad {
+            running: 1,
+            queued,
+            wait_ms: 250,
+        };
+        let observed = &caller.observed;
+        let current =
+            observed.current_load(caller.kind(), AgentId(number), load, TimeMs(reported_ms));
+        current.depth()
+    };
+
+    assert_eq!(depth(&caller, CHEAP, 0, 250), 0);
+    assert_eq!(depth(&caller, CHEAP, 0, 401), 1, "the report is newer");
+    assert_eq!(depth(&caller, CHEAP, 1, 250), 2, "another call was waiting");
+    assert_eq!(depth(&caller, COSTLY, 0, 250), 1, "it has not answered");
+    caller.start(CHEAP);
+    assert_eq!(depth(&caller, CHEAP, 0, 250), 1, "it has a new call");
+}
+
+#[test]
 fn third_slow_call_moves_the_calls() {
     let mut caller = Caller::warm(200);
     assert_eq!(caller.calls(2, [Some(2_000), Some(200)]), 2);
