@@ -89,8 +89,8 @@ mod timing {
             let is_over = AtomicBool::new(false);
             thread::scope(|scope| {
                 let start = |number| {
-                    let visitor = Visitor::from_prefix(&url, number % prefixes);
-                    scope.spawn(|| read(visitor, &reads, &is_over))
+                    let (url, reads, is_over) = (&url, &reads, &is_over);
+                    scope.spawn(move || read(url, number % prefixes, reads, is_over))
                 };
                 let readers = Vec::from_iter((0..READERS).map(start));
                 pause(WARM_UP);
@@ -131,15 +131,21 @@ mod timing {
     }
 
     /// Reads at the rate of one prefix's limit until `is_over`, and returns the statuses.
-    fn read(mut visitor: Visitor, reads: &[Read], is_over: &AtomicBool) -> Vec<u16> {
+    fn read(url: &str, prefix: u8, reads: &[Read], is_over: &AtomicBool) -> Vec<u16> {
         let rate = u32::try_from(PUBLIC_READS.of_prefix.requests_per_s).unwrap();
+        let mut visitor = Visitor::from_prefix(url, prefix);
         let began = Stopwatch::start();
         let mut statuses = Vec::new();
         for (sent, read) in (1..).zip(reads.iter().cycle()) {
             if is_over.load(Ordering::Relaxed) || began.elapsed() > FLOOD_MAX {
                 break;
             }
-            statuses.push(read.send(&mut visitor).status);
+            let status = read.send(&mut visitor).status;
+            statuses.push(status);
+            // The gateway does not read a refused body, so it may close the connection.
+            if status == 429 && matches!(read, Read::Witness(_)) {
+                visitor = Visitor::from_prefix(url, prefix);
+            }
             pause((Duration::from_secs(sent) / rate).saturating_sub(began.elapsed()));
         }
         statuses
