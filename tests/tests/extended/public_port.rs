@@ -45,7 +45,7 @@ mod timing {
 
     /// From one prefix, most reads are refused. From ten, the gateway works on them.
     #[test]
-    #[ignore = "has a bound on speed: make soak"]
+    #[ignore = "has a bound on speed, for an optimised binary: CARGO_BIN_EXE_mesh30k=FILE make soak"]
     fn ten_times_the_read_limit_hardly_delays_payments() {
         let mesh = TestMesh::start_with_gateways(4, 4, 20, |_| {});
         let ratios = [1, READERS].map(|prefixes| slowdown(&mesh, prefixes));
