@@ -12,17 +12,16 @@ use bytes::Bytes;
 use mesh30k_api::events::{EventAgentsPage, EventReport, PlanAnswer, PlanRequest, Until};
 use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
 use mesh30k_arrival_core::event::{EventId, SignedEvent};
-use mesh30k_ledger::types::{AgentId, NodeId, TimeMs};
+use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::freeze::FreezeView;
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::{Inbox, Undecodable};
 use mesh30k_runtime::access;
 use mesh30k_runtime::budget::KeyedBudget;
-use mesh30k_runtime::clock::{monotonic, wall_us};
+use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_types::time::TimeUs;
-use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -42,16 +41,12 @@ use super::warm_up::WarmUp;
 const PEER_FRAME_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of all peers' frames that wait for the arrival thread.
 const TOTAL_FRAME_BYTES_MAX: usize = 512 << 20;
-/// A client starts an event right after planning it. A directory that is older is not that plan's.
-const DIRECTORY_AGE_MS_MAX: u64 = 2_000;
 
 struct Inner {
     inputs: Sender<Input>,
     frames: KeyedBudget<NodeId>,
     shared: Arc<Shared>,
     rules: RulesSource,
-    /// The directory of the latest plan, and when it was made.
-    planned: Mutex<Option<(TimeMs, Arc<Directory>)>>,
 }
 
 impl Drop for Inner {
@@ -75,7 +70,6 @@ impl ArrivalHandle {
             frames,
             shared,
             rules,
-            planned: Mutex::default(),
         }))
     }
 
@@ -90,8 +84,6 @@ impl ArrivalHandle {
         directory: Directory,
     ) -> Result<PlanAnswer, EventError> {
         self.refresh_rules()?;
-        let directory = Arc::new(directory);
-        *self.0.planned.lock() = Some((monotonic(), Arc::clone(&directory)));
         let params = Box::new(PlanParams {
             request: request.clone(),
             directory,
@@ -99,12 +91,6 @@ impl ArrivalHandle {
         });
         self.ask(|answer| Input::OrchestratorRequest(OrchestratorRequest::Plan(params, answer)))
             .await?
-    }
-
-    /// Returns the directory of the latest plan, unless it is out of date or was taken before.
-    pub fn take_planned_directory(&self) -> Option<Arc<Directory>> {
-        let (planned_at, directory) = self.0.planned.lock().take()?;
-        (monotonic().since_ms(planned_at) <= DIRECTORY_AGE_MS_MAX).then_some(directory)
     }
 
     /// Starts a signed event with this node as its orchestrator.

@@ -1,7 +1,5 @@
 //! Requests from the rest of the node to the orchestrator.
 
-use std::sync::Arc;
-
 use mesh30k_api::events::{PlanAnswer, PlanRequest};
 use mesh30k_arrival_core::event::{EventId, SignedEvent};
 use tokio::sync::oneshot;
@@ -12,7 +10,7 @@ use super::super::refusal::EventError;
 /// Parameters for planning an event.
 pub(crate) struct PlanParams {
     pub(crate) request: PlanRequest,
-    pub(crate) directory: Arc<Directory>,
+    pub(crate) directory: Directory,
     /// The seed of a random sample.
     pub(crate) seed: u64,
 }

@@ -68,12 +68,6 @@ impl Events<'_> {
         admission: Admission,
     ) -> Result<EventId, EventError> {
         let id = self.arrival.start(event, admission).await?;
-        // A search of every sector would compete with the event for links and cores.
-        if let Some(directory) = self.arrival.take_planned_directory() {
-            self.arrival.name_agents(id, &directory);
-            return Ok(id);
-        }
-
         // Look up the names after the start, so that the search uses none of the lead time.
         match self.directory().await {
             Ok(directory) => self.arrival.name_agents(id, &directory),
