@@ -8,7 +8,7 @@ use mesh30k_arrival_core::event::{
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{
-    AgentClass, AgentId, ChainId, ClusterId, Hash, NodeId, Scope, SectorId,
+    AgentClass, AgentId, Capabilities, ChainId, ClusterId, Hash, NodeId, Scope, SectorId,
 };
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
 
@@ -54,6 +54,24 @@ impl Bench {
             sent: (0, 0),
             reports: 0,
         }
+    }
+
+    /// Replaces the agents with attached ones.
+    fn attach(&mut self, agents: impl IntoIterator<Item = (u64, AgentClass)>) {
+        let link = |(id, class)| AgentLink {
+            agent: AgentId(id),
+            host: HOST,
+            class,
+            capabilities: Capabilities::ATTACHED.0,
+        };
+        let links: Vec<AgentLink> = agents.into_iter().map(link).collect();
+        self.machine.set_agents(self.now, &links);
+    }
+
+    /// Returns how many agents are measured, and how many are down.
+    fn warm_and_down(&self) -> (usize, usize) {
+        let views = self.machine.model().agents(self.now);
+        (self.warm(), views.iter().filter(|view| view.down).count())
     }
 
     /// Runs for `span_us`. Probes reach the host only if `answers` is `true`.
@@ -278,4 +296,40 @@ fn idle_cluster_is_probed_rarely_until_event() {
     );
     bench.run(40_000_000, true);
     assert!((14..=18).contains(&bench.sent.0), "{:?}", bench.sent);
+}
+
+#[test]
+fn attached_agents_of_a_host_share_their_probes() {
+    let [one, mut many] = [1, 200].map(|count| {
+        let mut bench = Bench::new(&[]);
+        bench.attach((1..=count).map(|id| (id, AgentClass::C)));
+        bench.run(30_000_000, true);
+        bench
+    });
+    assert_eq!(many.sent, one.sent);
+    assert_eq!(many.warm_and_down(), (200, 0));
+
+    // The measurements outlive the agent that was probed, and apply to a new one at once.
+    many.attach((2..=201).map(|id| (id, AgentClass::C)));
+    assert_eq!(many.warm_and_down(), (200, 0));
+
+    many.run(120_000_000, false);
+    assert_eq!(many.warm_and_down().1, 200);
+}
+
+#[test]
+fn probes_of_a_host_pass_over_its_human_and_frozen_agents() {
+    let mut bench = Bench::new(&[]);
+    bench.attach([(1, AgentClass::F), (2, AgentClass::C), (3, AgentClass::C)]);
+    bench.machine.set_frozen([AgentId(2)].into());
+
+    let actions = bench.machine.poll(bench.now);
+    let probed = actions.iter().find_map(|action| match action {
+        LeadAction::ToHost {
+            message: HostMessage::Probe(probe),
+            ..
+        } => Some(probe.agents.as_slice()),
+        _ => None,
+    });
+    assert_eq!(probed, Some([AgentId(3)].as_slice()));
 }

@@ -11,7 +11,7 @@ use super::super::message::Prepare;
 use super::super::outcome::{AgentOutcome, Miss, MissReason};
 use super::super::spec::{Strategy, class_index};
 use super::dispatch::SlotDispatch;
-use super::model::{ClusterModel, Member};
+use super::model::ClusterModel;
 use super::run::LeadRun;
 use crate::clock::bracketed;
 
@@ -115,7 +115,7 @@ fn missed(
     dispatch: &SlotDispatch,
 ) -> AgentOutcome {
     let stage = dispatch.primary.stage;
-    let is_down = model.members.get(&agent).is_some_and(Member::is_down);
+    let is_down = model.is_down(agent);
     let miss = match (&dispatch.primary.miss, dispatch.withheld) {
         (Some(reported), _) => reported.clone(),
         (None, Some(reason)) if now >= run.target => reason.into(),
@@ -292,16 +292,15 @@ pub(super) fn confirm(model: &ClusterModel, now: MeshTimeUs, prepare: &Prepare) 
     let mut enrolled = [0_u32; 6];
     let mut confirmed = [0_u32; 6];
 
-    let tails = model.tail_readings();
-    for (id, member) in &model.members {
+    for (member, path) in model.measured() {
         let link = &member.link;
+        let id = &link.agent;
         if !event.selects(*id, link.class, link.capabilities, model.cluster) {
             continue;
         }
 
-        let view = model.view(member, now, &tails);
-        let has_clock = view.clock.is_some() || link.is_attached();
-        let is_ready = has_clock && !view.down && !model.frozen.contains(id);
+        let has_clock = link.is_attached() || path.clock.estimate(now).is_some();
+        let is_ready = has_clock && !path.is_down() && !model.frozen.contains(id);
         for (counts, counted) in [(&mut enrolled, true), (&mut confirmed, is_ready)] {
             if counted && let Some(count) = counts.get_mut(class_index(link.class)) {
                 *count = count.saturating_add(1);

@@ -8,6 +8,7 @@ use super::super::message::{RightCommand, SlotRight};
 use super::super::outcome::{MissReason, Stage};
 use super::lead_time::AgentTimings;
 use super::model::Member;
+use super::path::Path;
 use crate::delay::DelaySummary;
 
 /// A standby and its progress on another agent's work.
@@ -53,7 +54,7 @@ pub(super) struct SlotDispatch {
 
 impl SlotDispatch {
     pub(super) fn new(
-        member: &Member,
+        (member, path): (&Member, &Path),
         reading: &AgentTimings,
         withheld: Option<MissReason>,
     ) -> Self {
@@ -72,7 +73,7 @@ impl SlotDispatch {
             matched_prediction: None,
             was_work_predicted: false,
             is_substituted: false,
-            is_down: member.is_down(),
+            is_down: path.is_down(),
         }
     }
 

@@ -16,6 +16,7 @@ mod dispatch;
 mod lead_time;
 mod model;
 mod own_time;
+mod path;
 mod probing;
 mod reporting;
 mod run;
@@ -27,8 +28,8 @@ use mesh30k_types::time::MeshTimeUs;
 use tracing::debug;
 
 pub use self::model::ClusterModel;
-use self::model::Member;
 use self::own_time::OwnClock;
+use self::path::Path;
 pub use self::probing::Prober;
 use self::reporting::{IDLE_AFTER_US, Reporter};
 pub use self::run::AnswerFault;
@@ -210,7 +211,7 @@ impl LeadMachine {
     /// which their hosts stop.
     pub fn set_frozen(&mut self, frozen: BTreeSet<AgentId>) {
         self.reporter.invalidate();
-        self.model.frozen = frozen;
+        self.model.set_frozen(frozen);
     }
 
     /// Sets which of the agents given to [`Self::set_frozen`] are in quarantine. Their outcomes
@@ -322,9 +323,9 @@ impl LeadMachine {
                 continue;
             }
 
-            if let Some(member) = self.model.members.get_mut(&answer.agent) {
-                let is_unmeasured = member.is_unmeasured();
-                member.probes.on_answer(now, is_unmeasured);
+            if let Some(path) = self.model.path_mut(answer.agent) {
+                let is_unmeasured = path.is_unmeasured();
+                path.probes.on_answer(now, is_unmeasured);
             }
 
             let Some(event) = answer.body.event() else {
@@ -397,8 +398,8 @@ impl LeadMachine {
             LeadCounters::bump(&mut self.counters.unknown);
         }
 
-        if let Some(member) = self.model.members.get_mut(&answer.agent) {
-            member.on_host_clock(now, host_clock);
+        if let Some(path) = self.model.path_mut(answer.agent) {
+            path.on_host_clock(now, host_clock);
         }
     }
 
@@ -430,8 +431,8 @@ impl LeadMachine {
             // A change in an agent's network path triggers a probe burst but does not count as
             // activity. With 30 agents, some path is always changing, so the cluster would never
             // become idle.
-            let is_being_measured = |m: &Member| m.is_unmeasured() && !m.is_down();
-            if !self.runs.is_empty() || self.model.members.values().any(is_being_measured) {
+            let is_being_measured = |path: &Path| path.is_unmeasured() && !path.is_down();
+            if !self.runs.is_empty() || self.model.paths.values().any(is_being_measured) {
                 self.busy_at = now;
             }
 
@@ -443,7 +444,7 @@ impl LeadMachine {
 
     /// Returns the time at which to call [`Self::poll`] next.
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
-        let probes = self.model.members.values().map(|m| m.probes.due());
+        let probes = self.model.paths.values().map(|path| path.probes.due());
         let runs = self.runs.values().filter_map(LeadRun::next_wakeup);
         probes.chain(runs).chain([self.reporter.due()]).min()
     }
@@ -474,7 +475,7 @@ impl LeadMachine {
     /// Returns `None` if the agent is down, because the prediction does not apply then.
     pub fn promised_work_us(&self, event: EventId, agent: AgentId) -> Option<f64> {
         let dispatch = self.runs.get(&event)?.agents.get(&agent)?;
-        let down = self.model.members.get(&agent).is_none_or(Member::is_down);
+        let down = self.model.path(agent).is_none_or(Path::is_down);
         (!down).then_some(dispatch.start_us)
     }
 
@@ -497,8 +498,8 @@ impl LeadMachine {
     fn mark_busy(&mut self, now: MeshTimeUs) {
         let sector = self.model.cluster.sector;
         if self.is_idle(now) {
-            for member in self.model.members.values_mut() {
-                member.probes.wake(now, sector);
+            for path in self.model.paths.values_mut() {
+                path.probes.wake(now, sector);
             }
         }
         self.busy_at = now;

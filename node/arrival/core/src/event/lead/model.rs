@@ -3,11 +3,11 @@
 //!
 //! Probes and answers train the model. Event scheduling and lead-time reports read it.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Scope};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
-use tracing::debug;
 
 use super::super::hedge::{HedgeInputs, HedgePlan, hedge_plan};
 use super::super::lead_time_report::{HIT_GRID_MS, LeadTimeReport};
@@ -18,12 +18,10 @@ use super::super::spec::{CLASSES, ClassSet, class_index};
 use super::calibration_lock::CalibrationLock;
 use super::dispatch::SlotDispatch;
 use super::lead_time::{AgentTimings, TICK_US};
-use super::probing::ProbeTimer;
+use super::path::{Path, PathId};
 use super::{AgentLink, AgentView, LeadCounters};
-use crate::clock::{ClockEstimate, ClockReport, ClockSet, Exchange};
-use crate::delay::{
-    ClassPrior, ClassTail, DelayModel, LeadTimeLimiter, TailReading, within_probability,
-};
+use crate::clock::{ClockEstimate, Exchange};
+use crate::delay::{ClassPrior, ClassTail, LeadTimeLimiter, TailReading, within_probability};
 use crate::event::PREDICTED_WITHIN_US;
 
 /// Latency quantiles used for hedging. The first sets the timeout for the primary's ARMED message.
@@ -35,58 +33,12 @@ const NORMAL_Q90: f64 = 1.281_551_6;
 /// Probability that a standby is on time. Its deadline allows for its 99th-percentile latency.
 const STANDBY_SAVES: f64 = 0.99;
 
-/// The measurements of one agent.
+/// One agent of the cluster. Its measurements are in its [`Path`].
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) link: AgentLink,
-    pub(super) clock: ClockSet,
-    pub(super) delay: DelayModel,
-    pub(super) probes: ProbeTimer,
-    answers: usize,
     pub(super) faults: u32,
     pub(super) growth: LeadTimeLimiter,
-}
-
-impl Member {
-    /// Returns whether this is a non-human agent with too few latency samples. Human agents are
-    /// excluded because measuring them takes hours.
-    pub(super) fn is_unmeasured(&self) -> bool {
-        ClassSet::MACHINES.contains(self.link.class) && !self.delay.is_measured()
-    }
-
-    /// Returns whether the agent has failed to answer too many events or probes. Event plans then
-    /// ignore the agent, and a substitute does its work.
-    pub(super) fn is_down(&self) -> bool {
-        self.delay.is_down() || self.probes.is_unanswered()
-    }
-
-    fn new(link: AgentLink, now: MeshTimeUs) -> Self {
-        Self {
-            link,
-            clock: ClockSet::new(),
-            delay: DelayModel::new(),
-            probes: ProbeTimer::new(now),
-            answers: 0,
-            faults: 0,
-            growth: LeadTimeLimiter::default(),
-        }
-    }
-
-    /// Records the clock offset reported by the agent's host. Starts a probe burst if the clock may
-    /// have been stepped.
-    pub(super) fn on_host_clock(&mut self, now: MeshTimeUs, report: Option<ClockReport>) {
-        match report {
-            Some(ClockReport::TimeService(report)) => self.clock.record_host(now, report),
-            Some(ClockReport::MeshTime { offset_us }) => {
-                self.clock.record_mesh_time(now, offset_us)
-            }
-            None => {}
-        }
-        if self.clock.is_in_doubt() && !self.probes.is_in_burst() {
-            debug!(agent = %self.link.agent, "suspected a clock step; probing the agent");
-            self.probes.on_suspected_clock_step(now);
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -167,6 +119,8 @@ pub struct ClusterModel {
     pub(super) cluster: ClusterId,
     pub(super) params: ArrivalParams,
     pub(super) members: BTreeMap<AgentId, Member>,
+    /// The paths of all members.
+    pub(super) paths: BTreeMap<PathId, Path>,
     pub(super) frozen: BTreeSet<AgentId>,
     /// The agents in `frozen` that are there because of a quarantine.
     pub(super) quarantined: BTreeSet<AgentId>,
@@ -183,6 +137,7 @@ impl ClusterModel {
             cluster,
             params,
             members: BTreeMap::new(),
+            paths: BTreeMap::new(),
             frozen: BTreeSet::new(),
             quarantined: BTreeSet::new(),
             tails: CLASSES.map(ClassPrior::tail),
@@ -204,12 +159,67 @@ impl ClusterModel {
                 && is_same_kind
                 && (link.is_attached() || link.class == member.link.class)
         });
+
+        let kept: BTreeSet<PathId> = self.members.values().map(|m| PathId::of(&m.link)).collect();
+        self.paths.retain(|id, _| kept.contains(id));
+
         for (id, link) in wanted {
             self.members
                 .entry(id)
                 .and_modify(|m| m.link = link)
-                .or_insert_with(|| Member::new(link, now));
+                .or_insert_with(|| Member {
+                    link,
+                    faults: 0,
+                    growth: LeadTimeLimiter::default(),
+                });
+            self.paths
+                .entry(PathId::of(&link))
+                .or_insert_with(|| Path::new(link, now));
         }
+        self.choose_probed();
+    }
+
+    pub(super) fn set_frozen(&mut self, frozen: BTreeSet<AgentId>) {
+        self.frozen = frozen;
+        self.choose_probed();
+    }
+
+    /// Chooses the agent that gets each path's probes. If possible, it is one whose answers complete
+    /// the measurement, which those of a human or a frozen agent do not.
+    fn choose_probed(&mut self) {
+        let mut links: Vec<AgentLink> = self.members.values().map(|m| m.link).collect();
+        links.sort_by_key(|link| {
+            let is_machine = ClassSet::MACHINES.contains(link.class);
+            let is_active = !self.frozen.contains(&link.agent);
+            (is_machine, is_active, Reverse(link.agent))
+        });
+        // The best link of each path comes last.
+        for link in links {
+            if let Some(path) = self.paths.get_mut(&PathId::of(&link)) {
+                path.probed = link;
+            }
+        }
+    }
+
+    pub(super) fn path(&self, agent: AgentId) -> Option<&Path> {
+        self.paths.get(&PathId::of(&self.members.get(&agent)?.link))
+    }
+
+    pub(super) fn path_mut(&mut self, agent: AgentId) -> Option<&mut Path> {
+        self.paths
+            .get_mut(&PathId::of(&self.members.get(&agent)?.link))
+    }
+
+    /// Returns each member with its path, in the order of their ids.
+    pub(super) fn measured(&self) -> impl Iterator<Item = (&Member, &Path)> {
+        self.members
+            .values()
+            .filter_map(|member| Some((member, self.paths.get(&PathId::of(&member.link))?)))
+    }
+
+    /// Returns whether a member's path is down.
+    pub(super) fn is_down(&self, agent: AgentId) -> bool {
+        self.path(agent).is_some_and(Path::is_down)
     }
 
     /// Returns the reason why an agent gets no prepare message, if there is one.
@@ -224,29 +234,22 @@ impl ClusterModel {
 
     /// Returns the measurements of each agent.
     pub fn agents(&self, now: MeshTimeUs) -> Vec<AgentView> {
-        let tails = self.tail_readings();
-        self.members
-            .values()
-            .map(|m| self.view(m, now, &tails))
-            .collect()
-    }
-
-    pub(super) fn view(&self, member: &Member, now: MeshTimeUs, tails: &TailReadings) -> AgentView {
-        let reading = self.reading(member, now, 1.0, self.params.hedge, tails);
-        AgentView {
+        let readings = self.readings(now, 1.0, self.params.hedge, &self.tail_readings());
+        let view = |((member, path), reading): ((&Member, &Path), &AgentTimings)| AgentView {
             agent: member.link.agent,
             clock: reading.clock,
             median_us: reading.summary.median_us,
             spread_us: reading.summary.spread_us,
             warm: reading.summary.warm,
-            down: member.is_down(),
+            down: path.is_down(),
             faults: member.faults,
-        }
+        };
+        self.measured().zip(readings.values()).map(view).collect()
     }
 
     /// Returns an agent's clock estimate.
     pub fn clock_of(&self, agent: AgentId, now: MeshTimeUs) -> Option<ClockEstimate> {
-        self.members.get(&agent)?.clock.estimate(now)
+        self.path(agent)?.clock.estimate(now)
     }
 
     /// Returns the agents whose calibration is locked because of a suspected timing attack.
@@ -256,29 +259,47 @@ impl ClusterModel {
             .filter(|agent| self.lock.holds(*agent))
     }
 
-    /// Computes one agent's timing estimates. The measured processing time is multiplied by
-    /// `kappa`.
+    /// Computes the timing estimates of all members, once for each path and class.
+    fn readings(
+        &self,
+        now: MeshTimeUs,
+        kappa: f64,
+        hedged: bool,
+        tails: &TailReadings,
+    ) -> BTreeMap<AgentId, AgentTimings> {
+        let mut known = BTreeMap::new();
+        let mut readings = BTreeMap::new();
+        for (Member { link, .. }, path) in self.measured() {
+            let reading = known
+                .entry((PathId::of(link), class_index(link.class)))
+                .or_insert_with(|| self.reading((path, link.class), now, kappa, hedged, tails));
+            readings.insert(link.agent, *reading);
+        }
+        readings
+    }
+
+    /// Computes the timing estimates of an agent with this path and class. The measured processing
+    /// time is multiplied by `kappa`.
     pub(super) fn reading(
         &self,
-        member: &Member,
+        (path, class): (&Path, AgentClass),
         now: MeshTimeUs,
         kappa: f64,
         hedged: bool,
         tails: &TailReadings,
     ) -> AgentTimings {
-        let clock = member.clock.estimate(now);
-        let summary =
-            member
-                .delay
-                .summary(clock.as_ref(), &ClassPrior::of(member.link.class), kappa);
+        let clock = path.clock.estimate(now);
+        let summary = path
+            .delay
+            .summary(clock.as_ref(), &ClassPrior::of(class), kappa);
 
-        let index = class_index(member.link.class);
+        let index = class_index(class);
         let work = |p| match tails.works.get(index) {
-            Some(tail) => member.delay.start_us(&summary, tail, p),
+            Some(tail) => path.delay.start_us(&summary, tail, p),
             None => summary.work_us,
         };
         let standby_us = match tails.delays.get(index) {
-            Some(tail) => member.delay.lead_us(&summary, tail, STANDBY_QUANTILE),
+            Some(tail) => path.delay.lead_us(&summary, tail, STANDBY_QUANTILE),
             None => summary.median_us,
         };
         let start_us = work(self.params.lead_probability(hedged));
@@ -303,17 +324,15 @@ impl ClusterModel {
     ) -> ClusterSnapshot {
         let tails = self.tail_readings();
         let mut survey = ClusterSnapshot {
+            readings: self.readings(now, kappa, hedged, &tails),
             tails,
-            readings: BTreeMap::new(),
             standbys: Default::default(),
         };
 
-        for (id, member) in &self.members {
-            let reading = self.reading(member, now, kappa, hedged, &survey.tails);
-
+        for ((member, path), (id, reading)) in self.measured().zip(&survey.readings) {
             let is_available = reading.clock.is_some()
                 && reading.summary.warm
-                && !member.is_down()
+                && !path.is_down()
                 && !member.link.is_attached();
             if hedged && is_available && !self.frozen.contains(id) && may_stand_by(member) {
                 let standby_us = reading.standby_us;
@@ -328,8 +347,6 @@ impl ClusterModel {
                     list.push(standby);
                 }
             }
-
-            survey.readings.insert(*id, reading);
         }
 
         // Put the fastest standby of each class first.
@@ -356,7 +373,8 @@ impl ClusterModel {
         report.locked = self.lock.locked();
         let survey = self.survey(now, 1.0, self.params.hedge, |_| true);
 
-        for (id, member) in &self.members {
+        for (member, path) in self.measured() {
+            let id = &member.link.agent;
             let index = class_index(member.link.class);
             let (Some(needs), Some(tail)) = (
                 report.classes.get_mut(index),
@@ -368,7 +386,7 @@ impl ClusterModel {
                 continue;
             };
             let summary = reading.summary;
-            let down = member.is_down();
+            let down = path.is_down();
 
             needs.agents = needs.agents.saturating_add(1);
             let is_machine = ClassSet::MACHINES.contains(member.link.class);
@@ -402,7 +420,7 @@ impl ClusterModel {
             for (slot, at_ms) in needs.hits_milli.iter_mut().zip(HIT_GRID_MS) {
                 let given_us = f64::from(at_ms) * 1_000.0 - TICK_US as f64;
                 if p_alone < 1.0 {
-                    p_alone = member.delay.armed_probability(&summary, tail, given_us);
+                    p_alone = path.delay.armed_probability(&summary, tail, given_us);
                 }
                 let p_standby = if hedge.is_some() && given_us >= lead_us {
                     STANDBY_SAVES
@@ -442,27 +460,29 @@ impl ClusterModel {
             t3: answered,
             t4: now,
         } = exchange;
-        let Some(member) = self.members.get_mut(&agent) else {
+        let link = self.members.get(&agent).map(|member| member.link);
+        let path = link.and_then(|link| self.paths.get_mut(&PathId::of(&link)));
+        let (Some(link), Some(path)) = (link, path) else {
             LeadCounters::bump(&mut counters.unknown);
             return false;
         };
 
         // Normalise against the estimate from before this sample.
-        let prior = ClassPrior::of(member.link.class);
-        let before = member
+        let prior = ClassPrior::of(link.class);
+        let before = path
             .clock
             .estimate(now)
-            .map(|c| member.delay.summary(Some(&c), &prior, 1.0));
+            .map(|c| path.delay.summary(Some(&c), &prior, 1.0));
 
-        if member.clock.record(anchor, exchange).is_err() {
+        if path.clock.record(anchor, exchange).is_err() {
             LeadCounters::bump(&mut counters.absurd);
             return false;
         }
-        let Some(clock) = member.clock.estimate(now) else {
+        let Some(clock) = path.clock.estimate(now) else {
             return false;
         };
-        member.delay.record_delay(t1, received, Some(&clock));
-        member.answers = member.answers.saturating_add(1);
+        path.delay.record_delay(t1, received, Some(&clock));
+        path.answers = path.answers.saturating_add(1);
 
         if self.lock.holds(agent) {
             return false;
@@ -472,24 +492,24 @@ impl ClusterModel {
             let work_us = f64::from(work_us);
             if let (Some(before), Some(works)) = (
                 before.filter(|b| b.warm),
-                self.work_tails.get_mut(class_index(member.link.class)),
+                self.work_tails.get_mut(class_index(link.class)),
             ) {
                 works.record((work_us - before.work_us) / before.work_spread_us);
             }
-            member.delay.record_work(work_us, 1.0);
+            path.delay.record_work(work_us, 1.0);
         }
 
-        let sample = member.delay.paired_sample_us(&clock, member.answers);
+        let sample = path.delay.paired_sample_us(&clock, path.answers);
         if let (Some(before), Some(d)) = (before.filter(|b| b.warm), sample)
-            && let Some(tail) = self.tails.get_mut(class_index(member.link.class))
+            && let Some(tail) = self.tails.get_mut(class_index(link.class))
         {
             tail.record((d - before.median_us) / before.spread_us);
         }
 
-        if !member.probes.is_in_burst() && member.delay.detect_change(&clock) {
-            member.probes.on_path_change(now);
+        if !path.probes.is_in_burst() && path.delay.detect_change(&clock) {
+            path.probes.on_path_change(now);
         }
-        let is_settled = before.is_some_and(|b| b.warm) && !member.probes.is_in_burst();
+        let is_settled = before.is_some_and(|b| b.warm) && !path.probes.is_in_burst();
         !is_settled
     }
 
@@ -504,18 +524,18 @@ impl ClusterModel {
         work_us: i64,
     ) {
         let p = self.params.lead_probability(self.params.hedge);
-        let Some(member) = self.members.get_mut(&agent) else {
+        let Some(path) = self.path_mut(agent) else {
             return;
         };
         let Some(sent_at) = dispatch.primary.sent_at else {
             return;
         };
 
-        let clock = member.clock.estimate(now);
-        member.delay.record_delay(sent_at, received, clock.as_ref());
+        let clock = path.clock.estimate(now);
+        path.delay.record_delay(sent_at, received, clock.as_ref());
         let work_us = work_us as f64;
-        member.delay.record_work(work_us, kappa);
-        member.delay.learn(work_us > dispatch.start_us, p);
+        path.delay.record_work(work_us, kappa);
+        path.delay.learn(work_us > dispatch.start_us, p);
 
         // The code below compares the sample with the prediction. That is meaningless while the
         // prediction still comes from the prior of the agent's class.
@@ -546,17 +566,17 @@ impl ClusterModel {
     pub(super) fn learn_from_silence(&mut self, slots: &BTreeMap<AgentId, SlotDispatch>) {
         let p = self.params.lead_probability(self.params.hedge);
         for (agent, dispatch) in slots.iter().filter(|(_, dispatch)| !dispatch.is_attached) {
-            let Some(member) = self.members.get_mut(agent) else {
+            let Some(path) = self.path_mut(*agent) else {
                 continue;
             };
             if dispatch.went_unanswered() {
-                member.delay.record_silence();
+                path.delay.record_silence();
             } else if dispatch.primary.ended
                 && dispatch.primary.armed.is_none()
                 && dispatch.primary.miss.is_none()
             {
                 // The agent was reachable, but had to give up before it was ARMED.
-                member.delay.learn(true, p);
+                path.delay.learn(true, p);
             }
         }
     }

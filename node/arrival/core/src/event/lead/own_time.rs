@@ -52,8 +52,8 @@ impl OwnClock {
             LeadCounters::bump(&mut counters.anchor_alarms);
         }
         self.verdict = verdict;
-        for member in model.members.values_mut() {
-            member.clock.set_parent_error(verdict.error_us);
+        for path in model.paths.values_mut() {
+            path.clock.set_parent_error(verdict.error_us);
         }
     }
 
@@ -74,9 +74,9 @@ impl OwnClock {
             shifted_us.max(before_us.min(0.0)).min(before_us.max(0.0))
         };
         self.verdict.error_us = error_us;
-        for member in model.members.values_mut() {
-            member.clock.correct(by_us);
-            member.clock.set_parent_error(error_us);
+        for path in model.paths.values_mut() {
+            path.clock.correct(by_us);
+            path.clock.set_parent_error(error_us);
         }
     }
 
@@ -92,13 +92,13 @@ fn estimate_own_error(now: MeshTimeUs, model: &ClusterModel) -> ParentClockCheck
     let mut samples = Vec::new();
     let mut with_service = BTreeSet::new();
     let mut errors_us: BTreeMap<NodeId, Option<f64>> = BTreeMap::new();
-    for member in model.members.values() {
-        let error_us = errors_us.entry(member.link.host).or_default();
-        if let Some(sample) = member.clock.parent_clock_sample(now) {
+    for path in model.paths.values() {
+        let error_us = errors_us.entry(path.probed.host).or_default();
+        if let Some(sample) = path.clock.parent_clock_sample(now) {
             samples.push(sample);
-            with_service.insert(member.link.host);
+            with_service.insert(path.probed.host);
         } else if error_us.is_none() {
-            *error_us = member.clock.parent_error_by_mesh_time_us(now);
+            *error_us = path.clock.parent_error_by_mesh_time_us(now);
         }
     }
 

@@ -47,7 +47,7 @@ const MAX_OUTSTANDING: usize = 256;
 /// Regular probes are five seconds apart, and the last one may still be in flight.
 const MAX_UNANSWERED_PROBES: u8 = 4;
 
-/// Decides when one agent is probed next, and counts its unanswered probes.
+/// Decides when one path is probed next, and counts its unanswered probes.
 #[derive(Debug)]
 pub(super) struct ProbeTimer {
     burst_left: u16,
@@ -153,19 +153,15 @@ impl Prober {
         let period_us = if is_idle { IDLE_PERIOD_US } else { PERIOD_US };
         let mut batches: BTreeMap<(bool, NodeId), Vec<AgentId>> = BTreeMap::new();
 
-        for (id, member) in model
-            .members
-            .iter_mut()
-            .filter(|(_, m)| m.probes.due() <= now)
-        {
-            let is_unmeasured = member.is_unmeasured();
-            let work = member
+        for path in model.paths.values_mut().filter(|it| it.probes.due() <= now) {
+            let is_unmeasured = path.is_unmeasured();
+            let work = path
                 .probes
                 .fire(now, is_unmeasured, period_us, model.cluster.sector);
             batches
-                .entry((work, member.link.host))
+                .entry((work, path.probed.host))
                 .or_default()
-                .push(*id);
+                .push(path.probed.agent);
         }
         if batches.is_empty() {
             return Vec::new();

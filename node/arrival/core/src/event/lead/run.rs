@@ -224,7 +224,8 @@ impl LeadRun {
 
         let mut run = Self::new(Scope::Cluster(cluster), prepare, target, now);
         let mut unmeasured = 0_u64;
-        for (id, member) in model.members.iter().filter(|(id, m)| selects(**id, m)) {
+        for (member, path) in model.measured().filter(|(m, _)| selects(m.link.agent, m)) {
+            let id = &member.link.agent;
             let Some(reading) = survey.readings.get(id) else {
                 continue;
             };
@@ -237,7 +238,7 @@ impl LeadRun {
                 model.exclusion(*id)
             };
             run.agents
-                .insert(*id, SlotDispatch::new(member, reading, withheld));
+                .insert(*id, SlotDispatch::new((member, path), reading, withheld));
             unmeasured = unmeasured.saturating_add(u64::from(
                 reading.clock.is_none() && !member.link.is_attached(),
             ));
@@ -253,11 +254,11 @@ impl LeadRun {
             }
 
             // Do not wait for a hedge timer if the primary is known to be unable to answer.
-            if hedged && (reading.clock.is_none() || member.is_down()) {
+            if hedged && (reading.clock.is_none() || path.is_down()) {
                 let _span = event.id.span().entered();
                 debug!(
                     agent = %id,
-                    down = member.is_down(),
+                    down = path.is_down(),
                     clock_known = reading.clock.is_some(),
                     "agent is unavailable and needs a substitute"
                 );
@@ -511,20 +512,18 @@ impl LeadRun {
         }
 
         let mut hosts = BTreeSet::new();
-        for (agent, member) in model
-            .members
-            .iter()
-            .filter(|(_, member)| member.link.is_attached())
-        {
+        for (member, path) in model.measured().filter(|(m, _)| m.link.is_attached()) {
             let link = &member.link;
+            let agent = &link.agent;
             let is_selected =
                 self.signed
                     .event
                     .selects(*agent, link.class, link.capabilities, model.cluster);
             if is_selected && !self.agents.contains_key(agent) {
-                let reading = model.reading(member, now, 1.0, false, &model.tail_readings());
+                let reading =
+                    model.reading((path, link.class), now, 1.0, false, &model.tail_readings());
                 self.agents
-                    .insert(*agent, SlotDispatch::new(member, &reading, None));
+                    .insert(*agent, SlotDispatch::new((member, path), &reading, None));
                 hosts.insert(link.host);
             }
         }
@@ -603,12 +602,7 @@ impl LeadRun {
             debug!(agent = %slot, "agent is not ready, and no standby is available");
             return None;
         };
-        let target = model
-            .members
-            .get(&agent)?
-            .clock
-            .estimate(now)?
-            .to_local(self.target);
+        let target = model.clock_of(agent, now)?.to_local(self.target);
 
         // A substitute replaces the primary instead of duplicating its work. It adds no load, so it
         // consumes no hedge budget.
@@ -694,25 +688,25 @@ impl LeadRun {
         });
 
         let ranked = candidates.filter_map(|(id, dispatch)| {
-            let member = model.members.get(id)?;
-            let is_available = !model.frozen.contains(id)
-                && !member.is_down()
-                && member.clock.estimate(now).is_some();
+            let path = model.path(*id)?;
+            let is_available =
+                !model.frozen.contains(id) && !path.is_down() && path.clock.estimate(now).is_some();
 
             let burden = standby_count(*id);
             if !is_available || burden >= MAX_STANDBY_SLOTS {
                 return None;
             }
 
-            let same_domain = own_host == Some(member.link.host);
-            let standby_us = round_us(model.reading(member, now, kappa, true, &tails).standby_us);
+            let same_domain = own_host == Some(path.probed.host);
+            let reading = model.reading((path, path.probed.class), now, kappa, true, &tails);
+            let standby_us = round_us(reading.standby_us);
             Some((
                 same_domain,
                 dispatch.primary.armed.is_none(),
                 burden,
                 standby_us,
                 *id,
-                member.link.host,
+                path.probed.host,
             ))
         });
         ranked.min().map(|(.., agent, host)| (agent, host))
@@ -725,9 +719,9 @@ impl LeadRun {
         agent: AgentId,
         model: &ClusterModel,
     ) -> Option<i64> {
-        let member = model.members.get(&agent)?;
+        let path = model.path(agent)?;
         let reading = model.reading(
-            member,
+            (path, path.probed.class),
             now,
             kappa(self.signed.event.weight_milli, 0),
             false,
@@ -805,11 +799,10 @@ impl LeadRun {
         model: &mut ClusterModel,
         counters: &mut LeadCounters,
     ) -> bool {
-        let (Some(dispatch), Some(member)) = (self.agents.get(&agent), model.members.get(&agent))
-        else {
+        let (Some(dispatch), Some(path)) = (self.agents.get(&agent), model.path(agent)) else {
             return false;
         };
-        let is_false = is_false_report(now, dispatch, &member.clock, work_us);
+        let is_false = is_false_report(now, dispatch, &path.clock, work_us);
         if is_false {
             let _span = self.signed.event.id.span().entered();
             debug!(%agent, work_us, "agent reported more processing time than has passed");
