@@ -49,6 +49,10 @@ const MAX_NEGOTIATING_STREAMS: usize = 64;
 const LOOKUP_CLOSEST_PEERS: NonZeroUsize = NonZeroUsize::MIN.saturating_add(3);
 /// Size of the per-connection handler event buffer.
 const CONNECTION_EVENTS: usize = 32;
+/// Interval at which identify is repeated on a connection. A member of a private mesh is connected
+/// to all others and announces no addresses, and a change of its protocols is pushed anyway.
+const PUBLIC_IDENTIFY_INTERVAL: Duration = Duration::from_mins(5);
+const PRIVATE_IDENTIFY_INTERVAL: Duration = Duration::from_hours(1);
 /// Stands for "no timeout" in a private mesh, where [`crate::admission::deadlines`] and
 /// [`crate::transport::keepalive`] end connections.
 const NEVER: Duration = Duration::from_secs(365 * 86_400);
@@ -156,8 +160,14 @@ fn connection_limits(config: &Config) -> connection_limits::ConnectionLimits {
 }
 
 fn identify(config: &Config, keypair: &Keypair) -> identify::Behaviour {
+    let interval = if config.is_membership_closed {
+        PRIVATE_IDENTIFY_INTERVAL
+    } else {
+        PUBLIC_IDENTIFY_INTERVAL
+    };
     identify::Behaviour::new(
         identify::Config::new(config.protocol_version(), keypair.public())
+            .with_interval(interval)
             .with_agent_version(config.version.announcement())
             // A member listens at every other member's relay. The list would exceed identify's
             // message size.
