@@ -89,7 +89,9 @@ mod timing {
             let is_over = AtomicBool::new(false);
             thread::scope(|scope| {
                 let start = |number| {
-                    let (url, reads, is_over) = (&url, &reads, &is_over);
+                    let url = &url;
+                    let reads = &reads;
+                    let is_over = &is_over;
                     scope.spawn(move || read(url, number % prefixes, reads, is_over))
                 };
                 let readers = Vec::from_iter((0..READERS).map(start));
