@@ -45,11 +45,8 @@ fn short_schedule_loses_and_repeats_nothing() {
         kinds,
         awaits_payments: false,
     };
-    run_all(
-        &Network::ALL.map(|network| (1, network)),
-        Network::ALL.len(),
-        &settings,
-    );
+    // Two meshes at once would starve each other on two slow cores, and miss the time to recover.
+    run_all(&Network::ALL.map(|network| (1, network)), 1, &settings);
 }
 
 #[test]
