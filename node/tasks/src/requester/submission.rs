@@ -455,7 +455,7 @@ pub(super) async fn find_agents(
 /// [`Context::narrow`] decides whose agents a short name means. On a public network, another
 /// account's name is pinned to its owner on its first use (trust on first use), so that a third
 /// account cannot take over its tasks. If several owners remain, an agent on this node wins, unless
-/// the task is pooled or `hosts` leaves this node out.
+/// the task is pooled, `hosts` leaves this node out, or `--all` asks a list of owners.
 async fn search_agents(
     context: &Arc<Context>,
     mut query: AgentQuery,
@@ -526,7 +526,8 @@ async fn search_agents(
         .iter()
         .all(|seller| seller.owner == own || seller.price.is_zero());
     let is_shared = is_pooled && !has_tools && (is_batch || is_free);
-    if is_shared || shares_names && is_remote && owners.len() > 1 {
+    let wants_others = shares_names && is_remote || is_listed && is_for_all;
+    if is_shared || wants_others && owners.len() > 1 {
         owners.remove(&own);
     }
 

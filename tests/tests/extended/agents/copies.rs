@@ -129,6 +129,26 @@ impl Pool {
         (0..count).map(|_| self.call()).collect()
     }
 
+    /// Ben asks all copies, and then tries to compare only his own.
+    fn own_copy_does_not_hide_the_other(&self, network: &str) {
+        let all = ["run", &self.name, "--all", "--text", "?"];
+        wait_until("both copies answer Ben", OUTCOME_TIMEOUT, || {
+            let output = self.ben.shell.run(&all);
+            let has_both = output.stdout.contains(": ben") && output.stdout.contains(": cleo");
+            has_both
+                .then_some(())
+                .ok_or(format!("{network}: {output:?}"))
+        });
+
+        let alone = [all.as_slice(), &["--compare", "--local"]].concat();
+        let refused = self.ben.shell.run(&alone);
+        assert!(
+            refused.stdout.is_empty()
+                && unwrapped(&refused.stderr).contains("at least two outputs"),
+            "{network}: {refused:?}"
+        );
+    }
+
     /// Slows Ben's copy down. Returns the number of slow answers until a call leaves it for that
     /// reason. Cleo may get calls before that, whenever Ben's last heartbeat shows him busy.
     fn slow_down(&self) -> usize {
@@ -180,6 +200,7 @@ fn on_both_networks(check: fn(&Pool, &str)) {
 #[test]
 fn calls_leave_a_slow_copy_and_task_show_says_why() {
     on_both_networks(|pool, network| {
+        pool.own_copy_does_not_hide_the_other(network);
         pool.slow_down();
         let answers = pool.calls(10);
         assert!(count_of_ben(&answers) <= 1, "{network}");

@@ -60,6 +60,13 @@ pub(super) async fn expand(
             "--all matches nobody; remove --host, --local or --remote".to_owned(),
         ));
     }
+    if spec.options.compare && targets.len() == 1 {
+        return Err(TaskError::Invalid(
+            "--compare needs at least two outputs, but --all matches only one host or agent; name \
+             more with --host, or an agent's owners as in NAME@ben,cyd"
+                .to_owned(),
+        ));
+    }
     check_copies(&template, targets.len(), caller)?;
 
     let mut taken = BTreeSet::new();
