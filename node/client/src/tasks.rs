@@ -83,6 +83,7 @@ pub fn task(label: String, program: Program, stdins: &[BlobRef]) -> TaskSpec {
         stdin,
         args: Vec::new(),
         mounts: Vec::new(),
+        values: Vec::new(),
     };
     let parts = stdins.iter().map(part).collect();
     TaskSpec {

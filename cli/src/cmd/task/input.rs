@@ -295,6 +295,7 @@ impl Input {
             stdin,
             args: line.expand(&values),
             mounts: Vec::new(),
+            values: Vec::new(),
         };
 
         match division {

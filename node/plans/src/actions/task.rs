@@ -325,6 +325,7 @@ fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpe
             stdin,
             args: Vec::new(),
             mounts: Vec::new(),
+            values: Vec::new(),
         });
     }
 
@@ -350,6 +351,7 @@ fn part(services: &Services, call: &Call, stored: &mut Output) -> Result<PartSpe
         stdin,
         args,
         mounts,
+        values: Vec::new(),
     })
 }
 

@@ -317,6 +317,7 @@ mod tests {
                 path: "/in".to_owned(),
                 tree: blob,
             }],
+            values: Vec::new(),
         };
         assert!(serde_json::to_vec(&part).unwrap().len() * PARTS_MAX < SPEC_BYTES_MAX);
     }

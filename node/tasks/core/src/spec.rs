@@ -9,6 +9,7 @@ pub mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::num::NonZeroU32;
 
 use mesh30k_agents_core::names::HostList;
 use mesh30k_ledger::codec::encode;
@@ -175,6 +176,10 @@ pub struct PartSpec {
     /// Appended to the program's mounts. Must be empty for an agent.
     #[serde(default)]
     pub mounts: Vec<Mount>,
+    /// The part's row in a sweep, with one value for each of the task's `columns`. The node only
+    /// records it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub values: Vec<String>,
 }
 
 /// Where a task runs, how it is verified and who pays.
@@ -190,6 +195,18 @@ pub struct TaskOptions {
     /// A node that must not run parts, such as the requester's own. Nodes that join later remain
     /// allowed.
     pub excluded_host: Option<NodeId>,
+    /// More nodes that must not run parts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_hosts: Vec<NodeId>,
+    /// Stops the task when this many parts have failed. A retry starts a new count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_fails: Option<NonZeroU32>,
+    /// The most parts that run at once, on all hosts together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_running: Option<NonZeroU32>,
+    /// The names of the values in the parts of a sweep. The node only records them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
     /// Runs the task's only part once on every allowed node or matching agent. The node makes one
     /// part for each.
     pub all: bool,
@@ -219,6 +236,10 @@ pub struct TaskOptions {
     /// counts from the end of the wait.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<Hash>,
+    /// With `after`: also starts if parts of those tasks have failed. Only the parts that have
+    /// succeeded pass on their files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_failed: bool,
     /// Runs every part, even if its result is cached.
     pub no_cache: bool,
     /// Never sends a part again if an agent may have started it. The task fails instead, and a
@@ -358,7 +379,8 @@ impl TaskOptions {
 
     /// Returns whether the task may run on `host`.
     pub fn allows(&self, host: NodeId) -> bool {
-        self.excluded_host != Some(host) && (self.hosts.is_empty() || self.hosts.contains(&host))
+        let is_excluded = self.excluded_host == Some(host) || self.excluded_hosts.contains(&host);
+        !is_excluded && (self.hosts.is_empty() || self.hosts.contains(&host))
     }
 }
 
@@ -717,6 +739,7 @@ impl NativeProgram {
             stdin: BlobRef::of(b""),
             args: Vec::new(),
             mounts: Vec::new(),
+            values: Vec::new(),
         };
         self.job(&part).requirements()
     }

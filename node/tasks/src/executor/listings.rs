@@ -218,6 +218,7 @@ mod tests {
             stdin: BlobRef::of(b""),
             args: Vec::new(),
             mounts: mounts(size),
+            values: Vec::new(),
         };
         let same = vec![part(1 << 20); 300];
         assert!(check_task_listings(&[], &same).is_ok());
@@ -232,6 +233,7 @@ mod tests {
             stdin: BlobRef::of(b""),
             args: Vec::new(),
             mounts: mounts(size),
+            values: Vec::new(),
         };
         let shared = mounts(15 << 20);
         assert!(check_task_listings(&shared, &[part(1 << 20), part(1 << 20)]).is_ok());

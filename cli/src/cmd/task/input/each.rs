@@ -156,6 +156,7 @@ pub(super) fn store(
             stdin,
             args: line.expand(&values),
             mounts: Vec::new(),
+            values: Vec::new(),
         });
     }
 

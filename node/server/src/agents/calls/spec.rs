@@ -148,6 +148,7 @@ impl Work {
             stdin: self.stdin,
             args: Vec::new(),
             mounts: Vec::new(),
+            values: Vec::new(),
         };
         let spec = TaskSpec {
             id,

@@ -34,6 +34,7 @@ pub(crate) fn submission() -> Submission {
         stdin: BlobRef::of(b""),
         args: Vec::new(),
         mounts: Vec::new(),
+        values: Vec::new(),
     };
     let program = Program::Agent(AgentQuery::default());
     let spec = TaskSpec {

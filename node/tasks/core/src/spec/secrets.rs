@@ -127,6 +127,7 @@ mod tests {
             stdin: BlobRef::of(b""),
             args: Vec::new(),
             mounts: Vec::new(),
+            values: Vec::new(),
         };
         let plain = Work::Native(NativeProgram::default().job(&part));
         let work = |salt: &[u8]| {

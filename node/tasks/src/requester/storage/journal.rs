@@ -273,6 +273,7 @@ pub(super) mod tests {
             stdin,
             args: Vec::new(),
             mounts: Vec::new(),
+            values: Vec::new(),
         };
         let mut submission = submission();
         submission.spec.parts = (0..count).map(part).collect();

@@ -189,6 +189,7 @@ mod tests {
                 stdin: BlobRef::of(b""),
                 args,
                 mounts: Vec::new(),
+                values: Vec::new(),
             };
             check_copies(&part, count, caller).is_ok()
         };
