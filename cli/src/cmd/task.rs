@@ -23,6 +23,7 @@ pub(super) mod input;
 mod limits;
 mod list;
 mod logs;
+mod lookup;
 mod manifest;
 pub(crate) mod pending_payments;
 pub(super) mod quantity;
@@ -172,8 +173,8 @@ pub(crate) enum Task {
 /// Selects a task.
 #[derive(Args)]
 pub(crate) struct TaskId {
-    /// Task id, or a unique prefix of it.
-    #[arg(value_parser = id_prefix)]
+    /// Task id, a unique prefix of it, or the name of your newest task with that name.
+    #[arg(value_name = "TASK", value_parser = lookup::parse)]
     id: String,
 }
 
@@ -266,7 +267,7 @@ fn id_prefix(text: &str) -> Result<String, &'static str> {
 
 impl TaskId {
     fn find(&self, session: &Session) -> Result<(ApiClient, TaskStatus)> {
-        via::find(session, &self.id)
+        lookup::find(session, &self.id)
     }
 
     /// Like [`Self::find`], but refuses a model call and a damaged task, whose output cannot be
@@ -337,6 +338,7 @@ impl Retry {
                 Start::None => CheckpointChoice::None,
             }),
             limits,
+            code: None,
             secrets,
         };
 

@@ -114,6 +114,7 @@ impl ApiClient {
             let page = self.call(routes::TASKS.query(&ListParams {
                 state: filter.state,
                 name: filter.name.clone(),
+                named: filter.named,
                 token: filter.token,
                 own: filter.own,
                 before: before.map(|id| id.to_string()),
@@ -305,7 +306,14 @@ impl ApiClient {
 
     /// Runs the unfinished parts of a failed or cancelled task.
     pub fn retry_task(&self, id: &Hash, request: &RetryRequest) -> Result<TaskStatus, ClientError> {
-        self.sanitise_status(id, self.call(routes::RETRY_TASK.at(id).with(request))?)
+        if let Some(origin) = request.code.as_ref().and_then(|code| code.origin.as_ref()) {
+            self.record_command_via(*id, origin)?;
+        }
+        let status = self.call(routes::RETRY_TASK.at(id).with(request))?;
+        if request.code.is_some() {
+            self.record_secrets_via(*id, request.secrets.names())?;
+        }
+        self.sanitise_status(id, status)
     }
 
     /// Proves a task's false receipts to the validators. This discloses the input of the affected

@@ -13,7 +13,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
 use mesh30k_api::routes;
-use mesh30k_api::tasks::{Bill, TaskFilter, TaskSpec, TaskStatus};
+use mesh30k_api::tasks::{Bill, Origin, TaskFilter, TaskSpec, TaskStatus};
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 use mesh30k_platform::files::{Access, if_present};
 use mesh30k_types::native::Outputs;
@@ -41,12 +41,20 @@ pub struct Via {
 struct Record {
     /// The submission time on the user's own node, used to find local files newer than the task.
     created: Option<TimeMs>,
+    name: Option<String>,
+    /// The [digests](command_digest) of the commands from which the task's revisions were built.
+    #[serde(default)]
+    commands: BTreeSet<Hash>,
     output_dir: Option<String>,
     work_dir: Option<String>,
     #[serde(default)]
     start_dir: Option<String>,
     outputs: Outputs,
     secret_names: Vec<String>,
+}
+
+fn command_digest(origin: &Origin) -> Hash {
+    Hash::of(&mesh30k_ledger::codec::encode(&origin.arguments))
 }
 
 impl Via {
@@ -62,6 +70,18 @@ impl Via {
             );
         }
         Ok(ids)
+    }
+
+    /// Returns the recorded tasks with this name, each with the time of its submission.
+    pub fn named(&self, name: &str) -> Result<Vec<(TimeMs, Hash)>, ClientError> {
+        let mut tasks = Vec::new();
+        for id in self.recorded("")? {
+            let record = self.read(id)?;
+            if record.name.as_deref() == Some(name) {
+                tasks.push((record.created.unwrap_or_default(), id));
+            }
+        }
+        Ok(tasks)
     }
 
     fn path(&self, id: Hash) -> PathBuf {
@@ -110,6 +130,8 @@ impl ApiClient {
         let now = self.status()?.clock;
         let record = Record {
             created: Some(now),
+            name: spec.options.name.clone(),
+            commands: BTreeSet::from_iter(spec.options.origin.as_deref().map(command_digest)),
             output_dir: spec.options.output_dir.clone(),
             work_dir: spec.options.work_dir.clone(),
             start_dir: spec.program.start_dir().map(str::to_owned),
@@ -122,6 +144,34 @@ impl ApiClient {
             drop(self.prune_records(via, now));
         }
         Ok(())
+    }
+
+    /// Adds the command of a retry with new code to the task's record.
+    pub(crate) fn record_command_via(&self, id: Hash, origin: &Origin) -> Result<(), ClientError> {
+        let Some(via) = &self.via else { return Ok(()) };
+        let mut record = via.read(id)?;
+        record.commands.insert(command_digest(origin));
+        via.write(id, &record)
+    }
+
+    /// Records the secrets that a task has after a retry with new code.
+    pub(crate) fn record_secrets_via(&self, id: Hash, names: Vec<String>) -> Result<(), ClientError> {
+        let Some(via) = &self.via else { return Ok(()) };
+        let mut record = via.read(id)?;
+        record.secret_names = names;
+        via.write(id, &record)
+    }
+
+    /// Returns whether the command in `origin` is known not to come from the member that keeps the
+    /// task. That member could otherwise choose which local files a retry sends.
+    ///
+    /// # Errors
+    /// Fails if the local record cannot be read.
+    pub fn is_command_authentic(&self, id: Hash, origin: &Origin) -> Result<bool, ClientError> {
+        let Some(via) = &self.via else {
+            return Ok(true);
+        };
+        Ok(via.read(id)?.commands.contains(&command_digest(origin)))
     }
 
     /// Deletes the records of the tasks that the member has forgotten.
@@ -161,6 +211,8 @@ impl ApiClient {
 
         let Record {
             created,
+            name: _,
+            commands: _,
             output_dir,
             work_dir,
             start_dir,

@@ -1,4 +1,4 @@
-//! `mesh30k task cancel`: cancels tasks by id, or all that match a filter.
+//! `mesh30k task cancel`: cancels tasks by id or name, or all that match a filter.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use mesh30k_terminal::count;
 use mesh30k_types::agent_name::AgentName;
 
 use super::request::one_of;
-use super::{id_prefix, report, run, via};
+use super::{lookup, report, run, via};
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
@@ -19,8 +19,9 @@ use crate::session::Session;
 #[derive(Args)]
 #[command(group(ArgGroup::new("tasks").args(["id", "state", "name", "person", "all"]).required(true).multiple(true)))]
 pub(crate) struct Cancel {
-    /// Task ids, or unique prefixes of them.
-    #[arg(value_parser = id_prefix, conflicts_with_all = ["state", "name", "person", "all"])]
+    /// Task ids, unique prefixes of them, or names; a name selects only your newest task with it.
+    #[arg(value_name = "TASK", value_parser = lookup::parse)]
+    #[arg(conflicts_with_all = ["state", "name", "person", "all"])]
     id: Vec<String>,
     /// Cancel the tasks in this state.
     #[arg(long, value_parser = one_of::<TaskState>(&["queued", "running"]))]
@@ -76,17 +77,17 @@ impl Cancel {
     /// Returns one request for each node that may keep selected tasks, starting with the user's
     /// own.
     fn requests(self, session: &Session) -> Result<Vec<(ApiClient, CancelRequest)>> {
-        let home = session.home_node()?;
-        let members = if self.person.is_none() {
-            via::members(&home)?
-        } else {
-            Vec::new()
-        };
-
         if self.id.is_empty() {
+            let home = session.home_node()?;
+            let members = if self.person.is_none() {
+                via::members(&home)?
+            } else {
+                Vec::new()
+            };
             let filter = TaskFilter {
                 state: self.state,
                 name: self.name,
+                named: false,
                 token: self.person,
                 own: self.person.is_none(),
             };
@@ -95,13 +96,10 @@ impl Cancel {
                 .map(|client| (client, CancelRequest::Filter(filter.clone())))
                 .collect());
         }
-        if members.is_empty() {
-            return Ok(vec![(home, CancelRequest::Ids(self.id))]);
-        }
 
         let mut by_member = BTreeMap::new();
-        for prefix in &self.id {
-            let (client, task) = via::find(session, prefix)?;
+        for text in &self.id {
+            let (client, task) = lookup::find(session, text)?;
             let member = client.via().map(|via| via.member);
             by_member
                 .entry(member)
@@ -117,8 +115,8 @@ impl Cancel {
 }
 
 /// Cancels one task, waits until its results are paid, and reports its bill.
-fn cancel_one(session: &Session, prefix: &str) -> Result<Output> {
-    let (client, task) = via::find(session, prefix)?;
+fn cancel_one(session: &Session, text: &str) -> Result<Output> {
+    let (client, task) = lookup::find(session, text)?;
     if task.state.has_ended() {
         note("The task has already ended, so there is nothing to cancel.");
     }

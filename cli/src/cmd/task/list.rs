@@ -59,6 +59,7 @@ impl List {
         let filter = TaskFilter {
             state: self.state,
             name: self.name,
+            named: false,
             token: self.person,
             own: self.mine,
         };

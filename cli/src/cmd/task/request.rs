@@ -36,7 +36,7 @@ use super::input::source::{Kind, Restriction, Source, native_hint};
 use super::input::template::{CommandLine, Placeholder};
 use super::input::tree::{MountArg, Root};
 use super::input::{Division, Input, hazards};
-use super::via;
+use super::{lookup, via};
 use crate::output::note;
 use crate::session::Session;
 use crate::when::Span;
@@ -73,15 +73,15 @@ pub(crate) struct Request {
     /// `mesh30k node token add YOU --member`.
     #[arg(long, value_name = "MEMBER", conflicts_with_all = ["local", "key"], help_heading = "Placement")]
     via: Option<String>,
-    /// Name the task, for `task list --name` and `task cancel --name`; several tasks may share a
-    /// name.
+    /// Name the task. Commands accept the name in place of the id, and take your newest task with
+    /// it.
     #[arg(long, value_parser = |name: &str| check_name(name).map(|()| name.to_owned()))]
     name: Option<String>,
     /// Start when this task has succeeded, with the files that it has written; can be repeated.
     ///
     /// Its out/ appears under the name of its --out, or else as in/. If it does not succeed, this
     /// task is cancelled.
-    #[arg(long, value_name = "ID", value_parser = super::id_prefix)]
+    #[arg(long, value_name = "TASK", value_parser = lookup::parse)]
     after: Vec<String>,
     #[command(flatten)]
     input: Input,
@@ -229,6 +229,9 @@ impl Request {
         let source = self.source(session)?;
         let kind = source.kind();
         self.check_options(kind)?;
+        for task in &mut self.after {
+            *task = lookup::find(session, task)?.1.id.to_string();
+        }
         let listeners = if self.detach {
             Listeners::default()
         } else {

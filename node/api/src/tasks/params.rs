@@ -16,6 +16,9 @@ pub struct ListParams {
     pub state: Option<TaskState>,
     /// Only tasks with this name, or without a name and with this label. `*` and `?` are wildcards.
     pub name: Option<NamePattern>,
+    /// Only tasks that have a name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub named: bool,
     /// Only the tasks of the token with this name.
     pub token: Option<AgentName>,
     /// Only the caller's own tasks.

@@ -23,6 +23,7 @@ pub(super) async fn list(
     let filter = TaskFilter {
         state: params.state,
         name: params.name,
+        named: params.named,
         token: params.token,
         own: params.own,
     };

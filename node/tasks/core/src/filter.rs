@@ -18,10 +18,34 @@ pub struct TaskFilter {
     pub state: Option<TaskState>,
     /// A pattern for the task's name, or for its label if it has no name.
     pub name: Option<NamePattern>,
+    /// Match only the tasks that have a name.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub named: bool,
     /// The name of the token that submitted the task.
     pub token: Option<AgentName>,
     /// Match only the tasks that the client itself has submitted.
     pub own: bool,
+}
+
+/// What a [`TaskFilter`] reads of a task. It is much cheaper to get than a [`TaskStatus`].
+#[derive(Clone, Copy, Debug)]
+pub struct TaskSummary<'a> {
+    pub name: Option<&'a str>,
+    pub label: &'a str,
+    /// See [`TaskStatus::outcome`].
+    pub outcome: TaskState,
+    pub token: Option<AgentName>,
+}
+
+impl<'a> From<&'a TaskStatus> for TaskSummary<'a> {
+    fn from(status: &'a TaskStatus) -> Self {
+        Self {
+            name: status.name.as_deref(),
+            label: &status.label,
+            outcome: status.outcome(),
+            token: status.token,
+        }
+    }
 }
 
 /// A glob pattern: `*` matches any text, and `?` matches one character.
@@ -36,10 +60,12 @@ pub struct PatternError(usize);
 
 impl TaskFilter {
     /// Returns whether a task matches. `is_own` says whether the client has submitted it.
-    pub fn matches(&self, task: &TaskStatus, is_own: bool) -> bool {
-        let name = task.name.as_ref().unwrap_or(&task.label);
+    pub fn matches<'a>(&self, task: impl Into<TaskSummary<'a>>, is_own: bool) -> bool {
+        let task = task.into();
+        let name = task.name.unwrap_or(task.label);
         (is_own || !self.own)
-            && self.state.is_none_or(|state| state == task.outcome())
+            && (task.name.is_some() || !self.named)
+            && self.state.is_none_or(|state| state == task.outcome)
             && self.token.is_none_or(|token| task.token == Some(token))
             && self
                 .name
@@ -125,9 +151,15 @@ mod tests {
         let filter = TaskFilter {
             state: Some(TaskState::Failed),
             name: "py*".parse().ok(),
+            named: false,
             token: None,
             own: true,
         };
+        let named = TaskFilter {
+            named: true,
+            ..filter.clone()
+        };
+        assert!(!named.matches(&task, true), "a label is not a name");
         assert!(filter.matches(&task, true));
         assert!(!filter.matches(&task, false));
         assert!(!filter.matches(
