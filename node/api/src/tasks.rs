@@ -15,6 +15,7 @@
 //! | `GET /v1/tasks/{id}/parts/{part}/output?wait_ms=MS&keep=BOOL` | | the output archive, or 204 if there is none yet |
 //! | `GET /v1/tasks/{id}/parts/{part}/log?stream=stdout&offset=N` | | [`LogChunk`] |
 //! | `POST /v1/tasks/{id}/acknowledge` | [`AcknowledgeRequest`] | [`TaskStatus`] |
+//! | `GET /v1/tasks/{id}/revision?number=N` | | [`RevisionAnswer`] |
 //! | `GET /v1/tasks/{id}/timeline` | | [`TimelineEntry`] list, oldest first |
 //! | `POST /v1/tasks/{id}/cancel` | | [`TaskStatus`], once its results are paid or after 20 s |
 //! | `POST /v1/tasks/{id}/retry` | [`RetryRequest`] | [`TaskStatus`] |
@@ -30,19 +31,22 @@
 
 mod overview;
 mod params;
+mod revision;
 
 use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{Hash, NodeId, TxId, Uftns};
 pub use mesh30k_tasks_core::filter::{NamePattern, TaskFilter};
+pub use mesh30k_tasks_core::record::{REVISIONS_MAX, Revision};
 pub use mesh30k_tasks_core::schedule::choice::{CallEstimate, Choice, LeftCopy, LeftReason};
 pub use mesh30k_tasks_core::schedule::work_time::WorkSource;
 pub use mesh30k_tasks_core::spec::group::{Comparison, GroupStatus, PartStart};
 pub use mesh30k_tasks_core::spec::minimum::Minimum;
+pub use mesh30k_tasks_core::spec::origin::Origin;
 pub use mesh30k_tasks_core::spec::secrets::Secrets;
 pub use mesh30k_tasks_core::spec::{
-    AgentQuery, MAX_COST_DEFAULT, NativeProgram, NewLimits, PARTS_MAX, PartSpec, Pool, Prefer,
-    Program, TaskOptions, TaskSpec, Verify, WasmProgram, check_name,
+    AgentQuery, MAX_COST_DEFAULT, NativeProgram, NewCode, NewInputs, NewLimits, PARTS_MAX,
+    PartSpec, Pool, Prefer, Program, TaskOptions, TaskSpec, Verify, WasmProgram, check_name,
 };
 pub use mesh30k_tasks_core::status::{
     Bill, ModelCallStatus, PartResult, PartRun, PartStatus, PartTime, Stage, TaskProgress,
@@ -58,6 +62,7 @@ pub use self::params::{
     ChangeParams, EndedParams, FileParams, FilesParams, ListParams, LogParams, OutputParams,
     PartPath, PartsParams, StoppedParams, TunnelParams,
 };
+pub use self::revision::{RevisionAnswer, RevisionParams};
 use crate::calls::Content;
 
 /// Maximum and default number of tasks in a [`TaskPage`].
@@ -112,6 +117,15 @@ pub struct PartRow {
     /// The part's index, from 0.
     pub part: u32,
     pub name: String,
+    /// The part's row in a sweep, with one value for each of the task's `columns`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub values: Vec<String>,
+    /// The part's own arguments, which follow those of its revision.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub args: Vec<String>,
+    /// The revision of the task's code with which the part has ended, or else the latest.
+    #[serde(default = "first_revision")]
+    pub revision: u32,
     pub status: PartStatus,
     /// Why the part has failed, was stopped or must run again, as text that continues a sentence
     /// about the part.
@@ -132,6 +146,10 @@ pub struct PartRow {
     pub archive: Option<Content>,
 }
 
+const fn first_revision() -> u32 {
+    1
+}
+
 impl PartRow {
     /// Returns whether the part has failed on one host, and waits for an attempt on another.
     pub const fn awaits_retry(&self) -> bool {
@@ -145,6 +163,9 @@ impl PartRow {
         Self {
             part,
             name,
+            values: Vec::new(),
+            args: Vec::new(),
+            revision: first_revision(),
             status,
             cause: None,
             time: None,
@@ -305,6 +326,13 @@ pub struct RetryRequest {
     pub from_checkpoint: Option<mesh30k_types::checkpoint::CheckpointChoice>,
     /// For a native task: the limits of the parts that run again. Later retries keep them.
     pub limits: NewLimits,
+    /// More nodes that must not run parts. Later retries exclude them too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_hosts: Vec<NodeId>,
+    /// For a native task: new code for the parts that run again, which becomes the task's next
+    /// revision. Only the submitter may send it. `secrets` then replaces the task's set of secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<Box<NewCode>>,
     /// The task's secrets. The node deleted their values when the task ended.
     pub secrets: Secrets,
 }

@@ -20,18 +20,21 @@ mod majority;
 pub(super) mod output_dir;
 pub(super) mod progress;
 mod provenance;
+mod recording;
 pub(super) mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek as _, Write as _};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
 use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskSpec, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
+use mesh30k_tasks_core::spec::layout::PartDirs;
 use mesh30k_terminal::{count, sentence};
 use mesh30k_types::output::{Exit, Omission, OutputIndex, PathSample, is_setting};
+use tempfile::SpooledTempFile;
 
 use self::archive::{Archive, is_gone};
 use self::destination::{Destination, results_dir};
@@ -41,6 +44,7 @@ use self::live::LivePart;
 use self::live_group::LiveGroup;
 use self::local_time::local_time;
 use self::output_dir::{Consent, Ending, Origin, OutputDir, Producer, Remedy};
+use self::recording::Recording;
 use self::streams::{ClosedStdout, LocalStreams};
 use super::limits::HigherLimits;
 use super::reconnect::retrying;
@@ -53,6 +57,8 @@ use crate::session::Session;
 /// Maximum memory for buffering the output of parts that wait for an earlier part. Output beyond
 /// this limit is fetched again when its turn comes.
 const BUFFERED_BYTES_MAX: u64 = 32 << 20;
+/// A failed part's stderr that is larger than this waits in a temporary file.
+const HELD_STDERR_BYTES_MAX: usize = 8 << 20;
 
 /// The state of one command that fetches a task's results.
 pub(super) struct Delivery {
@@ -77,6 +83,7 @@ pub(super) struct Delivery {
     /// archives.
     unacknowledged: Vec<u32>,
     outcome: Outcome,
+    recording: Recording,
 }
 
 /// A part whose files are saved, and whose streams are not printed yet.
@@ -148,6 +155,7 @@ impl Delivery {
             buffered_bytes: 0,
             unacknowledged: Vec::new(),
             outcome: Outcome::default(),
+            recording: Recording::default(),
         })
     }
 
@@ -206,7 +214,12 @@ impl Delivery {
             .dirs()
             .flat_map(|dir| [dir.replacements(), dir.renamings()]);
         let leftovers = self.destination.as_ref().and_then(Destination::leftovers);
-        let warnings = Vec::from_iter(warnings.flatten().chain(leftovers));
+        let warnings = Vec::from_iter(
+            warnings
+                .flatten()
+                .chain(leftovers)
+                .chain(self.recording.warning.clone()),
+        );
         (!warnings.is_empty()).then(|| warnings.join("\n"))
     }
 
@@ -218,6 +231,7 @@ impl Delivery {
         if let Some(destination) = &mut self.destination {
             destination.complete();
         }
+        self.save_record();
     }
 
     /// Delivers the parts that already have a result, or `only` one of them.
@@ -239,7 +253,6 @@ impl Delivery {
     /// Prints the bill and everything that went wrong, and returns the program's exit code.
     pub(super) fn finish(mut self) -> Result<u8> {
         let id = self.task.id.short();
-        emit(self.report())?;
 
         // Print the messages before a failure to update the project is returned.
         let applied = self.check_delivered().and_then(|()| {
@@ -247,6 +260,14 @@ impl Delivery {
                 .as_mut()
                 .map_or(Ok(()), Destination::update_project)
         });
+        if self
+            .destination
+            .as_ref()
+            .is_some_and(Destination::has_staged)
+        {
+            self.save_record();
+        }
+        emit(self.report())?;
         for message in self.messages() {
             note(message);
         }
@@ -296,7 +317,8 @@ impl Delivery {
     /// [`Self::finish`] after Ctrl-C.
     pub(super) fn finish_cancelled(self) {
         let refusals = self.dirs().filter_map(OutputDir::refusal);
-        for message in self.file_messages(false).into_iter().chain(refusals) {
+        let saved = self.destination.iter().flat_map(Destination::summaries);
+        for message in saved.chain(self.file_messages(false)).chain(refusals) {
             note(message);
         }
     }
@@ -312,7 +334,11 @@ impl Delivery {
             .omitted
             .iter()
             .map(|(omission, paths)| format!("warning: {paths}: {omission}"));
-        saved.chain(omitted).chain(self.stopped_message()).collect()
+        saved
+            .chain(omitted)
+            .chain(self.recording.warning.clone())
+            .chain(self.stopped_message())
+            .collect()
     }
 
     fn stopped_message(&self) -> Option<String> {
@@ -370,20 +396,25 @@ impl Delivery {
             && self.task.parts_failed > 0
             && self.task.state.has_ended()
         {
-            messages.push(self.outcome.higher_limits.advice(&id));
+            messages.push(
+                self.outcome
+                    .higher_limits
+                    .advice(&id, self.task.resources.is_some()),
+            );
         }
         messages
     }
 
-    /// Returns the bill as it is now. The node may still be paying it.
+    /// Returns one line with the outcome, the bill and the saved files. The node may still be
+    /// paying the bill.
     fn report(&self) -> Output {
         let client = self.client.clone();
         let task = self.task.clone();
         let mut out = Output::lazy(move || report::whole(&client, &task));
-        out.hint(report::summary(
-            &self.task,
-            &report::hosts(&self.session, &self.client, &self.task),
-        ));
+        let hosts = report::hosts(&self.session, &self.client, &self.task);
+        let mut clauses = vec![report::summary(&self.task, &hosts)];
+        clauses.extend(self.destination.iter().flat_map(Destination::summaries));
+        out.hint(clauses.join("; "));
         out
     }
 
@@ -463,6 +494,7 @@ impl Delivery {
         if let Some(destination) = &mut self.destination {
             destination.sync()?;
         }
+        self.begin_record();
         let acknowledged = retrying(|| self.client.acknowledge_parts(&self.task.id, &parts));
         delivered.and(acknowledged.map_err(Into::into))
     }
@@ -506,22 +538,20 @@ impl Delivery {
     /// Saves a part's files, if there is an output directory. Returns the part's streams if they
     /// fit in memory.
     fn save_files(&mut self, row: &PartRow) -> Result<Option<(OutputIndex, Vec<u8>)>> {
-        if row.result.is_none() {
-            return Ok(None);
-        }
         let Some(destination) = &mut self.destination else {
             return Ok(None);
         };
+        if row.result.is_none() {
+            if row.has_failed() {
+                destination.retire_earlier_runs(&origin_of(&self.task, row, Ending::Failed))?;
+            }
+            return Ok(None);
+        }
 
-        let origin_of = if group::is_labelled(&self.task) {
-            Origin::of_member
-        } else {
-            Origin::new
-        };
         let mut archive = match Archive::open(&self.client, self.task.id, row) {
             // The loss is reported when the part's streams are due.
             Err(error) if is_gone(&error) => {
-                destination.note_evicted(&origin_of(row.part, &row.name, Ending::Succeeded))?;
+                destination.note_evicted(&origin_of(&self.task, row, Ending::Succeeded))?;
                 return Ok(None);
             }
             archive => archive?,
@@ -532,12 +562,13 @@ impl Delivery {
         let is_buffered =
             self.live.is_none() && stream_bytes <= BUFFERED_BYTES_MAX - self.buffered_bytes;
         let saves_stdout = self.streams.is_discarded && index.stdout_bytes > 0;
+        let mut origin = origin_of(&self.task, row, Ending::of(&index.exit));
         if !is_buffered && !saves_stdout && index.paths().next().is_none() {
             archive.close()?;
+            destination.retire_earlier_runs(&origin)?;
             return Ok(None);
         }
 
-        let mut origin = origin_of(row.part, &row.name, Ending::of(&index.exit));
         origin.is_retried = self
             .kept_parts
             .as_ref()
@@ -561,6 +592,7 @@ impl Delivery {
         archive.copy_to(rest_bytes, &mut io::sink())?;
 
         destination.save(&origin, &index, &mut archive)?;
+        destination.retire_earlier_runs(&origin)?;
         self.outcome.add_omitted(&index);
         let index = OutputIndex::new(index.exit, index.stdout_bytes, index.stderr_bytes);
         self.outcome.delivered.insert(row.part, archive.finish()?);
@@ -627,6 +659,12 @@ impl Delivery {
             return self.print_stopped(row, index, streams, live);
         }
 
+        // The stderr of a failed part waits until it is known whether it repeats an error.
+        let has_failed = index.exit != Exit::Code(0);
+        let is_held =
+            has_failed && self.task.parts > 1 && live.is_none() && !group::is_labelled(&self.task);
+        let mut held = SpooledTempFile::new(HELD_STDERR_BYTES_MAX);
+
         let nothing_printed = LivePart::new(false);
         let live = live.unwrap_or(&nothing_printed);
         let mut tail = Tail::default();
@@ -641,21 +679,30 @@ impl Delivery {
                 if self.task.parts > 1 {
                     tail.push(bytes);
                 }
+                if is_held {
+                    return Ok(held.write_all(bytes)?);
+                }
                 self.streams.print_of(row, stream, bytes)
             })?;
 
-        // The last line is written before the part is acknowledged.
-        self.streams.end_lines_of(row)?;
-        if index.exit != Exit::Code(0) {
+        if has_failed {
             self.outcome.exit_code.get_or_insert(index.exit.code());
             self.outcome
                 .higher_limits
                 .add(&index.exit, self.task.resources);
-            self.outcome
-                .failures
-                .add(&self.session, row, &index.exit.to_string(), &tail);
+            let failures = &mut self.outcome.failures;
+            let is_new = failures.add(&self.session, row, &index.exit.to_string(), &tail);
+            if is_held && index.stderr_bytes > 0 && failures.admit_stderr(row.part, is_new) {
+                held.rewind()?;
+                live.stderr
+                    .print_rest(&mut held, index.stderr_bytes, |stream, bytes| {
+                        self.streams.print_of(row, stream, bytes)
+                    })?;
+            }
         }
 
+        // The last line is written before the part is acknowledged.
+        self.streams.end_lines_of(row)?;
         if !self.streams.is_discarded || index.stdout_bytes == 0 {
             self.unacknowledged.push(row.part);
         }
@@ -749,6 +796,20 @@ impl Delivery {
         }
         Ok(())
     }
+}
+
+/// Returns the directories for a part's files, below the output directory.
+pub(super) fn part_dirs(task: &TaskStatus, row: &PartRow) -> PartDirs {
+    if group::is_labelled(task) {
+        return PartDirs::of_member(row.part, &row.name);
+    }
+    PartDirs::of_row(row.part, &row.name, &row.values, &task.key_columns)
+}
+
+fn origin_of(task: &TaskStatus, row: &PartRow, ending: Ending) -> Origin {
+    let mut origin = Origin::with_dirs(row.part, part_dirs(task, row), ending);
+    origin.is_later_step = !task.after.is_empty();
+    origin
 }
 
 fn open_destination(

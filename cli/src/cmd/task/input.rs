@@ -6,6 +6,7 @@ pub(super) mod array;
 mod decimals;
 mod each;
 pub(super) mod hazards;
+mod row_name;
 pub(crate) mod source;
 mod stdin;
 mod table;
@@ -24,7 +25,7 @@ use std::thread;
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 use mesh30k_api::tasks::{PARTS_MAX, PartSpec};
-use mesh30k_client::blobs::{LocalTree, Selection};
+use mesh30k_client::blobs::{LocalTree, Selection, blob_ref};
 use mesh30k_client::manifest::Decisions;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_table::DecimalMark;
@@ -38,6 +39,7 @@ use self::table::Table;
 use self::template::{CommandLine, Placeholder, Values, placeholder_near};
 use self::tree::Root;
 use super::quantity;
+use super::record::sent_files::SentFiles;
 use crate::output::note;
 
 const PART_BYTES_DEFAULT: u64 = 8 << 20;
@@ -120,6 +122,14 @@ pub(super) struct Input {
     follow_links: bool,
 }
 
+/// Which of a part's own inputs `task retry --current` reads again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Renewal {
+    Nothing,
+    Files,
+    FilesAndStdin,
+}
+
 /// How the input divides into parts.
 pub(super) enum Division {
     Whole,
@@ -127,6 +137,8 @@ pub(super) enum Division {
     Each(LocalTree),
     Table(Table),
     Array(Array),
+    /// The ranks of `--nodes`. They are one job, and no sweep.
+    Ranks(Array),
 }
 
 impl Division {
@@ -136,7 +148,7 @@ impl Division {
             Self::Whole | Self::Split(_) => Vec::new(),
             Self::Each(files) => each::drafts(files, kind),
             Self::Table(table) => table.drafts(),
-            Self::Array(Array(indices)) => indices
+            Self::Array(Array(indices)) | Self::Ranks(Array(indices)) => indices
                 .iter()
                 .map(|index| Draft {
                     name: index.clone(),
@@ -151,6 +163,29 @@ impl Division {
             &table.columns
         } else {
             &[]
+        }
+    }
+
+    /// Returns the `columns` and the `key_columns` of the task. Only a sweep has any.
+    pub(super) fn sweep_columns(&self, args: &[String]) -> (Vec<String>, Vec<usize>) {
+        let column = match self {
+            Self::Whole | Self::Split(_) | Self::Ranks(_) => return (Vec::new(), Vec::new()),
+            Self::Table(table) if table.is_list => "input",
+            Self::Table(Table { columns, .. }) => {
+                return (columns.clone(), hazards::key_columns(args, columns));
+            }
+            Self::Each(_) => "file",
+            Self::Array(_) => "index",
+        };
+        (vec![column.to_owned()], vec![0])
+    }
+
+    /// Returns a part's values for the [columns of the sweep](Self::sweep_columns).
+    fn row(&self, values: Values) -> Vec<String> {
+        match self {
+            Self::Table(table) if table.is_list => values.cells.into_iter().take(1).collect(),
+            Self::Array(_) => vec![values.index],
+            _ => values.cells,
         }
     }
 
@@ -186,7 +221,7 @@ impl Division {
                 Ok(CommandLine::literal(args))
             }
             Self::Each(_) | Self::Table(_) => Ok(line),
-            Self::Split(_) | Self::Array(_) => {
+            Self::Split(_) | Self::Array(_) | Self::Ranks(_) => {
                 match first_used([Placeholder::Path, Placeholder::Name]) {
                     Some(used) => bail!(
                         "{used} has a value only with --each; write {{index}} for the part's \
@@ -207,6 +242,31 @@ fn indexed(index: impl ToString) -> Values {
 }
 
 impl Input {
+    /// Stops this input from reading what a retry takes from its task: stdin, which is gone, and
+    /// the input of `--split`, whose parts would no longer fit together after a change.
+    pub(super) fn keep_streams(&mut self) -> Renewal {
+        let renewal = if self.split.is_some() {
+            Renewal::Nothing
+        } else if self.each_dir().is_some() || self.file().is_some_and(Path::is_file) {
+            return Renewal::FilesAndStdin;
+        } else if self.file().is_some_and(|file| !file.exists() && !file.starts_with("/dev")) {
+            // Reading it reports the missing file.
+            return Renewal::FilesAndStdin;
+        } else {
+            Renewal::Files
+        };
+
+        if let Some(file) = self.file() {
+            note(format_args!(
+                "the parts keep the input that they have from {}",
+                file.display()
+            ));
+        }
+        self.input = None;
+        self.text = Some(String::new());
+        renewal
+    }
+
     pub(super) const fn restriction(&self) -> Restriction {
         ("--array", self.array.is_some(), Kind::JOBS)
     }
@@ -289,24 +349,25 @@ impl Input {
         kind: Kind,
         line: &CommandLine,
         root: &Root,
+        sent: &mut SentFiles,
     ) -> Result<Vec<PartSpec>> {
         let part = |name, stdin, values| PartSpec {
             name,
             stdin,
             args: line.expand(&values),
             mounts: Vec::new(),
-            values: Vec::new(),
+            values: division.row(values),
         };
 
         match division {
             Division::Whole => Ok(vec![part(
                 String::new(),
-                self.store_whole(client, division, kind)?,
+                self.store_whole(client, division, kind, sent)?,
                 Values::default(),
             )]),
-            Division::Each(files) => each::store(client, files, kind, line, root),
-            Division::Array(_) | Division::Table(_) => {
-                let stdin = self.store_whole(client, division, kind)?;
+            Division::Each(files) => each::store(client, files, kind, line, root, sent),
+            Division::Array(_) | Division::Ranks(_) | Division::Table(_) => {
+                let stdin = self.store_whole(client, division, kind, sent)?;
                 Ok(division
                     .drafts(kind)
                     .into_iter()
@@ -326,6 +387,10 @@ impl Input {
                     None => error,
                 })?;
 
+                if let Some(file) = self.file().filter(|file| file.is_file() && kind != Kind::Agent) {
+                    sent.add_content(file, blob_ref(file)?);
+                }
+
                 let has_equal_parts = stdins.iter().collect::<BTreeSet<_>>().len() < stdins.len();
                 if has_equal_parts && kind == Kind::Wasm && !line.uses(Placeholder::Index) {
                     note(
@@ -343,14 +408,18 @@ impl Input {
         }
     }
 
-    fn store_whole(&self, client: &ApiClient, division: &Division, kind: Kind) -> Result<BlobRef> {
+    fn store_whole(&self, client: &ApiClient, division: &Division, kind: Kind, sent: &mut SentFiles) -> Result<BlobRef> {
         match self.file() {
-            Some(file) if file.is_file() => Ok(client.put_blob_file(file)?),
+            Some(file) if file.is_file() => {
+                let content = client.put_blob_file(file)?;
+                sent.add_content(file, content);
+                Ok(content)
+            }
             None if self.input.is_none() && self.text.is_none() && !io::stdin().is_terminal() => {
-                let option = match (division, &self.array) {
-                    (Division::Array(_), Some(_)) => "--array",
-                    (Division::Array(_), None) => "--nodes",
-                    (Division::Table(_), _) => "--each",
+                let option = match division {
+                    Division::Array(_) => "--array",
+                    Division::Ranks(_) => "--nodes",
+                    Division::Table(_) => "--each",
                     _ => return stdin::lend(kind, |reader| store_stream(client, reader)),
                 };
 

@@ -299,6 +299,17 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
         return cause;
     }
 
+    // Such a task has usually reached --max-fails, so its cause is in the program.
+    let code = task.failure.as_ref().map(|it| it.code);
+    let has_unfinished = task.progress.count(PartStatus::Unfinished) > 0;
+    if code == Some(FailureCode::Failed) && task.parts_failed > 0 && has_unfinished {
+        return format!(
+            "{cause}\n\
+             Run the failed and the remaining parts with `mesh30k task retry --failed {id}`, or \
+             omit --failed to run only the remaining ones."
+        );
+    }
+
     let fetch_advice = match task.parts_done {
         0 => String::new(),
         _ => format!(", or fetch the finished ones with `mesh30k task result {id}`"),
@@ -385,6 +396,7 @@ pub(super) fn whole(client: &ApiClient, task: &TaskStatus) -> Result<Value> {
             let PartRow {
                 part,
                 name,
+                values,
                 status,
                 time,
                 result,
@@ -395,7 +407,7 @@ pub(super) fn whole(client: &ApiClient, task: &TaskStatus) -> Result<Value> {
             } = row;
             let shown = json!({
                 "part": part, "name": name, "result": result, "failure": failure, "host": host, "stdout": stdout,
-                "start": start, "status": status, "time": time,
+                "start": start, "status": status, "time": time, "values": values,
             });
             parts.insert(part, shown);
         }

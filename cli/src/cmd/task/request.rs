@@ -13,13 +13,14 @@ mod unsent;
 mod variables;
 
 use std::fs;
+use std::num::NonZeroU32;
 use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use mesh30k_api::tasks::{
-    MAX_COST_DEFAULT, Minimum, Prefer, Program, TaskOptions, TaskSpec, Verify, check_name,
+    MAX_COST_DEFAULT, Minimum, Origin, Prefer, Program, TaskOptions, TaskSpec, Verify, check_name,
 };
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Hash, NodeId, Purpose, Uftns};
@@ -35,7 +36,8 @@ use super::input::array::Array;
 use super::input::source::{Kind, Restriction, Source, native_hint};
 use super::input::template::{CommandLine, Placeholder};
 use super::input::tree::{MountArg, Root};
-use super::input::{Division, Input, hazards};
+use super::input::{Division, Input, Renewal, hazards};
+use super::record::origin::Sending;
 use super::{lookup, via};
 use crate::output::note;
 use crate::session::Session;
@@ -83,6 +85,10 @@ pub(crate) struct Request {
     /// task is cancelled.
     #[arg(long, value_name = "TASK", value_parser = lookup::parse)]
     after: Vec<String>,
+    /// With --after, also start if those tasks have failed, with the files of the parts that have
+    /// succeeded.
+    #[arg(long, requires = "after")]
+    allow_failed: bool,
     #[command(flatten)]
     input: Input,
     #[command(flatten)]
@@ -104,6 +110,20 @@ struct Placement {
     /// Run only on the node with this ID or member name; can be repeated.
     #[arg(long, value_name = "NODE", help_heading = "Placement")]
     host: Vec<String>,
+    /// Never run on the node with this ID or member name; can be repeated.
+    #[arg(long, value_name = "NODE", help_heading = "Placement")]
+    exclude_host: Vec<String>,
+    /// Run at most this many parts at once, on all hosts together.
+    #[arg(long, value_name = "N", value_parser = at_least_one, help_heading = "Placement")]
+    #[arg(conflicts_with_all = ["all", "together", "nodes"])]
+    max_running: Option<NonZeroU32>,
+    /// Start no more parts once this many have failed.
+    ///
+    /// Running parts finish, and all results are kept. `task retry --failed` then runs the failed
+    /// parts and the remaining ones, and counts from zero.
+    #[arg(long, value_name = "N", value_parser = at_least_one, help_heading = "Placement")]
+    #[arg(conflicts_with_all = ["all", "together", "nodes"])]
+    max_fails: Option<NonZeroU32>,
     /// Run once on every member, or on every agent with this name, and label each line of the
     /// output.
     ///
@@ -207,6 +227,13 @@ pub(crate) struct Prepared {
     pub(crate) unsent: Unsent,
 }
 
+/// The program and the parts that a task's command gives now. Its blobs are in the node.
+pub(super) struct Code {
+    pub(super) spec: TaskSpec,
+    pub(super) unsent: Unsent,
+    pub(super) renewal: Renewal,
+}
+
 impl Prepared {
     /// Returns what is needed to ask about the task after it has run.
     pub(crate) fn handle(&self) -> (ApiClient, Hash) {
@@ -226,10 +253,48 @@ impl Request {
     /// Checks the arguments, stores the program and the input in the node, and authorises the
     /// payment.
     pub(crate) fn prepare(&mut self, session: &Session) -> Result<Prepared> {
+        let typed = crate::ARGUMENTS.iter().skip(1);
+        let arguments = typed.map(|word| word.to_string_lossy().into_owned());
+        let typed = Origin {
+            arguments: arguments.collect(),
+            ..Origin::default()
+        };
+        self.prepare_for(session, None, typed)
+    }
+
+    /// Stores the program again, for a retry of the task that `keeper` has. `typed` has the arguments
+    /// from which this request was parsed.
+    pub(super) fn rebuild(
+        &mut self,
+        session: &Session,
+        keeper: &ApiClient,
+        typed: Origin,
+    ) -> Result<Code> {
+        // The task keeps its placement and its payer, and this command forwards no port.
+        self.detach = true;
+        self.payment.purpose = None;
+        let renewal = self.input.keep_streams();
+
+        self.infer_environment()?;
+        let Prepared { spec, unsent, .. } = self.prepare_for(session, Some(keeper), typed)?;
+        Ok(Code {
+            spec,
+            unsent,
+            renewal,
+        })
+    }
+
+    /// With a `keeper`, the task exists, so this leaves out the options that a retry cannot change.
+    fn prepare_for(
+        &mut self,
+        session: &Session,
+        keeper: Option<&ApiClient>,
+        typed: Origin,
+    ) -> Result<Prepared> {
         let source = self.source(session)?;
         let kind = source.kind();
         self.check_options(kind)?;
-        for task in &mut self.after {
+        for task in self.after.iter_mut().filter(|_| keeper.is_none()) {
             *task = lookup::find(session, task)?.1.id.to_string();
         }
         let listeners = if self.detach {
@@ -242,6 +307,7 @@ impl Request {
         let created_dir = output
             .as_deref()
             .and_then(|dir| dir.ancestors().take_while(|dir| !dir.exists()).last());
+        let created_dir = typed.created_dir.as_deref().map(Path::new).or(created_dir);
         let output_dir = self.checked_output_dir()?;
         let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
 
@@ -256,7 +322,7 @@ impl Request {
         }
         let division = match self.job.nodes {
             Some(count) => {
-                Division::Array(Array((0..count).map(|rank| rank.to_string()).collect()))
+                Division::Ranks(Array((0..count).map(|rank| rank.to_string()).collect()))
             }
             None => self
                 .input
@@ -274,8 +340,12 @@ impl Request {
             created_dir,
         };
         let mut files = finder.find(&decisions)?;
-        let client = self.client(session, &source)?;
+        let client = match keeper {
+            Some(client) => client.clone(),
+            None => self.client(session, &source)?,
+        };
         let image = self.job.image.store(&client)?;
+        let image_name = image.as_ref().map(|image| image.pinned.clone());
         if kind == Kind::Native {
             let unsent = self.job.unsent_variables(&root, image.as_ref());
             let approved = finder.settle(&mut files, decisions, unsent)?;
@@ -323,11 +393,17 @@ impl Request {
         } else {
             None
         };
+        let (columns, key_columns) = division.sweep_columns(&self.args);
         let options = TaskOptions {
+            columns,
+            key_columns,
             output_dir,
             work_dir,
             secrets,
-            ..self.options(session, &client)?
+            ..match keeper {
+                Some(_) => TaskOptions::default(),
+                None => self.options(session, &client)?,
+            }
         };
 
         let mut spec = TaskSpec {
@@ -337,8 +413,27 @@ impl Request {
         let placeholders =
             self.job
                 .apply(&client, &mut spec.program, &line.shared, &mut mounts, image)?;
-        spec.parts = self.input.store(&client, &division, kind, &line, &root)?;
-        part_files.store(&client, &mut spec.parts)?;
+        let mut sent = mounts.take_sent();
+        spec.parts = self
+            .input
+            .store(&client, &division, kind, &line, &root, &mut sent)?;
+        part_files.store(&client, &mut spec.parts, &mut sent)?;
+
+        // Record where the code came from. A call to an agent has none.
+        if let (Source::File(path), Program::Wasm(program)) = (&source, &spec.program) {
+            sent.add_content(path, program.module);
+        }
+        if kind != Kind::Agent {
+            let sending = Sending {
+                arguments: typed.arguments,
+                created_dir,
+                root: &root,
+                files: sent,
+                named: mounts.requested(),
+                image: image_name,
+            };
+            spec.options.origin = Some(Box::new(sending.store(&client, &spec)?));
+        }
 
         spec.check()?;
         host_paths::check(&client, &mut spec, mounts.outer_paths())?;
@@ -484,11 +579,7 @@ impl Request {
         let is_repeated = matches!(division, Division::Array(_))
             && drafts.len() > 1
             && !line.uses(Placeholder::Index);
-        if is_repeated
-            && !self.placement.together
-            && self.job.nodes.is_none()
-            && (kind == Kind::Wasm || self.job.idempotent)
-        {
+        if is_repeated && !self.placement.together && (kind == Kind::Wasm || self.job.idempotent) {
             bail!(
                 "all parts of the array would have the same result; put {{index}} into an \
                  argument, as a seed"
@@ -539,18 +630,17 @@ impl Request {
     fn options(&self, session: &Session, client: &ApiClient) -> Result<TaskOptions> {
         Ok(TaskOptions {
             name: self.name.clone(),
-            after: after::find(client, &self.after, &self.read_now())?,
+            after: after::find(client, &self.after, self.allow_failed, &self.read_now())?,
+            allow_failed: self.allow_failed,
             at_most_once: false,
             all: self.placement.all,
             compare: self.placement.compare,
             together: self.placement.together || self.job.nodes.is_some(),
             minimum: self.placement.min,
             hosts: self.placement.hosts(session, client)?,
-            excluded_host: if self.placement.remote {
-                Some(payer::node_id(client)?)
-            } else {
-                None
-            },
+            excluded_hosts: self.placement.excluded_hosts(session, client)?,
+            max_running: self.placement.max_running,
+            max_fails: self.placement.max_fails,
             prefer: self.placement.prefer,
             timeout_ms: self.placement.timeout.map(|span| span.ms),
             within_ms: self.placement.within.map(|span| span.ms),
@@ -568,8 +658,25 @@ impl Placement {
         if self.local {
             return Ok(vec![payer::node_id(client)?]);
         }
-        self.host.iter().map(|host| session.node(host)).collect()
+        nodes(session, &self.host)
     }
+
+    fn excluded_hosts(&self, session: &Session, client: &ApiClient) -> Result<Vec<NodeId>> {
+        let mut hosts = nodes(session, &self.exclude_host)?;
+        if self.remote {
+            hosts.push(payer::node_id(client)?);
+        }
+        Ok(hosts)
+    }
+}
+
+/// Resolves node IDs and member names.
+pub(super) fn nodes(session: &Session, names: &[String]) -> Result<Vec<NodeId>> {
+    names.iter().map(|name| session.node(name)).collect()
+}
+
+fn at_least_one(text: &str) -> Result<NonZeroU32, &'static str> {
+    text.parse().or(Err("use a whole number of at least 1"))
 }
 
 /// Parses an enum by its JSON name, and lists `names` in the help.

@@ -2,10 +2,14 @@
 
 pub mod group;
 pub mod inheritance;
+pub mod layout;
 mod limits;
 pub mod minimum;
+mod new_code;
 mod options;
+pub mod origin;
 pub mod secrets;
+pub mod sweep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -26,11 +30,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::limits::NewLimits;
+pub use self::new_code::{NewCode, NewInputs};
 pub use self::options::{check_mandate, check_name};
 use mesh30k_agents_core::INPUT_BYTES_MAX;
 
 use self::group::GROUP_PARTS_MAX;
 use self::minimum::Minimum;
+use self::origin::Origin;
 use self::secrets::{Secrets, TooManySecrets};
 
 /// Maximum number of parts in a task.
@@ -166,7 +172,8 @@ pub enum Pool {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PartSpec {
-    /// A name for messages, such as the input file's name. May be empty.
+    /// A name for messages and for the part's directory, such as the input file's name. May be
+    /// empty.
     #[serde(default)]
     pub name: String,
     pub stdin: BlobRef,
@@ -192,21 +199,26 @@ pub struct TaskOptions {
     /// The nodes that may run parts. If empty, any node may. Parts that run on the requester's own
     /// node are free.
     pub hosts: Vec<NodeId>,
-    /// A node that must not run parts, such as the requester's own. Nodes that join later remain
-    /// allowed.
-    pub excluded_host: Option<NodeId>,
-    /// More nodes that must not run parts.
+    /// The nodes that must not run parts, such as the requester's own. Nodes that join later remain
+    /// allowed. The node also reads a single node as `excluded_host`.
+    #[serde(alias = "excluded_host", deserialize_with = "options::one_or_many")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub excluded_hosts: Vec<NodeId>,
-    /// Stops the task when this many parts have failed. A retry starts a new count.
+    /// Starts no further part once this many have failed. Running parts finish, and the task then
+    /// fails. A retry starts a new count.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_fails: Option<NonZeroU32>,
-    /// The most parts that run at once, on all hosts together.
+    /// The most runs that are on hosts at once, on all hosts together. Only the replacement of a
+    /// run whose host is silent may exceed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_running: Option<NonZeroU32>,
     /// The names of the values in the parts of a sweep. The node only records them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub columns: Vec<String>,
+    /// The positions of the columns after which the program names its files. A file whose path has
+    /// all those values of its row is not put into the row's directory.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub key_columns: Vec<usize>,
     /// Runs the task's only part once on every allowed node or matching agent. The node makes one
     /// part for each.
     pub all: bool,
@@ -236,8 +248,8 @@ pub struct TaskOptions {
     /// counts from the end of the wait.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<Hash>,
-    /// With `after`: also starts if parts of those tasks have failed. Only the parts that have
-    /// succeeded pass on their files.
+    /// With `after`: also starts if those tasks have failed, but not if one was cancelled. Only the
+    /// parts that have succeeded pass on their files.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_failed: bool,
     /// Runs every part, even if its result is cached.
@@ -262,6 +274,9 @@ pub struct TaskOptions {
     /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub work_dir: Option<String>,
+    /// Where the program came from. The node only records it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Box<Origin>>,
     /// The agents that wait for this task, outermost first. The task never calls one of them. The
     /// node sets this when an agent makes a call for a job.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -319,6 +334,16 @@ pub enum SpecError {
     UnnamedAgent,
     #[error("a label, part name or directory is longer than {TEXT_BYTES_MAX} bytes")]
     Text,
+    #[error("the task has {0} columns, but its key columns or a part's values do not match them")]
+    Columns(usize),
+    #[error(
+        "the sweep's {what} has {bytes} bytes, but the limit is {limit}; remove the unused columns, or submit several tasks"
+    )]
+    SweepSize {
+        what: &'static str,
+        bytes: usize,
+        limit: usize,
+    },
     #[error("the task's name has {0} bytes, but it must have between 1 and {NAME_BYTES_MAX}")]
     NameLength(usize),
     #[error("the task's name contains {0:?}; use a name without control characters, `*` and `?`")]
@@ -369,6 +394,17 @@ pub enum SpecError {
     Ranks(u32),
     #[error("a job with {0} depends on more than its inputs; remove --idempotent")]
     IdempotentWithTunnels(&'static str),
+    #[error("--all, --together and --nodes start all of their parts at once; remove {0}")]
+    LimitOfGroup(&'static str),
+    #[error("--allow-failed applies only to the tasks of --after")]
+    AllowFailedWithoutAfter,
+    #[error("--exclude-host excludes every node that the task may use")]
+    NoHostLeft,
+    #[error(
+        "only a native job without --compare can be retried with other files; start a new task \
+         with `mesh30k run`"
+    )]
+    NewCode,
 }
 
 impl TaskOptions {
@@ -379,8 +415,8 @@ impl TaskOptions {
 
     /// Returns whether the task may run on `host`.
     pub fn allows(&self, host: NodeId) -> bool {
-        let is_excluded = self.excluded_host == Some(host) || self.excluded_hosts.contains(&host);
-        !is_excluded && (self.hosts.is_empty() || self.hosts.contains(&host))
+        !self.excluded_hosts.contains(&host)
+            && (self.hosts.is_empty() || self.hosts.contains(&host))
     }
 }
 
@@ -543,6 +579,11 @@ impl TaskSpec {
             return Err(SpecError::Text);
         }
         self.options.check_lengths()?;
+        self.options.check_controls()?;
+        self.check_sweep()?;
+        if let Some(origin) = &self.options.origin {
+            origin.check()?;
+        }
 
         let timeout_ms = self.options.timeout_ms.unwrap_or(0);
         let is_possible =

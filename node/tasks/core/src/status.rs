@@ -29,6 +29,12 @@ pub struct TaskStatus {
     /// The tasks that must succeed before this one starts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<Hash>,
+    /// The names of the values in the parts of a sweep.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    /// The positions of the columns after which the program names its files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub key_columns: Vec<usize>,
     /// The name of the token that submitted the task, or `None` for the node's owner.
     pub token: Option<AgentName>,
     /// What each part of a native task asks for.
@@ -325,6 +331,16 @@ impl TaskState {
     pub const fn has_ended(self) -> bool {
         !matches!(self, Self::Queued | Self::Running)
     }
+
+    /// See [`TaskStatus::outcome`].
+    pub(crate) fn outcome(self, group: Option<GroupStatus>, parts_failed: u32) -> Self {
+        let has_failed = group.map_or(parts_failed > 0, |group| !group.is_met());
+        if self == Self::Done && has_failed {
+            Self::Failed
+        } else {
+            self
+        }
+    }
 }
 
 impl PartStatus {
@@ -359,14 +375,7 @@ impl TaskStatus {
     /// Returns the state to show to a user. Unlike `state`, it is `Failed` if a required part has a
     /// non-zero exit code.
     pub fn outcome(&self) -> TaskState {
-        let has_failed = self
-            .group
-            .map_or(self.parts_failed > 0, |group| !group.is_met());
-        if self.state == TaskState::Done && has_failed {
-            TaskState::Failed
-        } else {
-            self.state
-        }
+        self.state.outcome(self.group, self.parts_failed)
     }
 
     /// Returns a status without parts, a bill or an outcome.
@@ -376,6 +385,8 @@ impl TaskStatus {
             label: String::new(),
             name: None,
             after: Vec::new(),
+            columns: Vec::new(),
+            key_columns: Vec::new(),
             token: None,
             resources: None,
             model_call: None,

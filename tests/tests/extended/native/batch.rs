@@ -93,7 +93,7 @@ fn parts_get_only_their_own_files(user: &Member) {
                 user,
                 3,
                 &format!("{run} {option} {command}"),
-                &["part 1 (bee)"]
+                &["part 1 (code=3,sample=bee)"]
             )
             .stdout,
             "ant_1.fq\nbee_1.fq\n"

@@ -63,7 +63,7 @@ fn summary_names_each_input_and_cause(user: &Member) {
         };
         assert!(output.stderr.lines().any(is_listed), "{name}: {output:?}");
     }
-    assert_eq!(read(user, "kept/result"), "fine\n");
+    assert_eq!(read(user, "kept/part-f-good/result"), "fine\n");
     let logs = ok(user, &format!("mesh30k task logs {id}"));
     for (name, _) in scripts {
         assert!(

@@ -56,7 +56,7 @@ fn one_collector_saves_all_detached_tasks() {
         &ana,
         &format!("mesh30k run --detach --memory 64MiB --out array --array 1-2 -- {parts}"),
     );
-    wait_for_output(&ana, "cat array/a.txt || true", "1");
+    wait_for_output(&ana, "cat array/part-1/a.txt || true", "1");
     ok(&ana, "mesh30k task cancel --all");
     wait_for_output(&ana, COUNT_COLLECTORS, "0");
 }

@@ -51,6 +51,8 @@ pub(super) struct Destination {
     out: Option<Out>,
     /// The directories that exist so far.
     dirs: BTreeMap<Place, OutputDir>,
+    /// The parts whose earlier runs leave the project when the user agrees to the new files.
+    staged_parts: Vec<Origin>,
 }
 
 /// The directory of `--out`.
@@ -102,6 +104,7 @@ impl Destination {
                 .map(|path| Out::open(path, outputs, work_dir, start_dir))
                 .transpose()?,
             dirs: BTreeMap::new(),
+            staged_parts: Vec::new(),
         };
         if destination
             .out
@@ -161,6 +164,20 @@ impl Destination {
         Ok(())
     }
 
+    /// Removes what earlier runs of a sweep's row have left, after its new files are saved.
+    pub(super) fn retire_earlier_runs(&mut self, origin: &Origin) -> Result<()> {
+        if self
+            .out
+            .as_ref()
+            .is_some_and(|out| out.projects.is_project())
+        {
+            self.staged_parts.push(origin.clone());
+        }
+        self.dirs
+            .values_mut()
+            .try_for_each(|dir| dir.retire_earlier_runs(origin))
+    }
+
     /// Saves the next `bytes` of `contents` as a part's stdout.
     pub(super) fn save_stdout(
         &mut self,
@@ -193,7 +210,7 @@ impl Destination {
             .strip_prefix(&out.prefix)
             .or(second.filter(|name| !taken.contains(first_name(name))))
         {
-            Some(name) if out.projects.enters_project(&origin.shared_path(name)) => {
+            Some(name) if out.projects.enters_project(&origin.usual_path(name)) => {
                 (Place::Staging, name)
             }
             Some(name) => (Place::Out, name),
@@ -272,6 +289,20 @@ impl Destination {
         self.dirs.values()
     }
 
+    /// Returns the directory that gets the task's record: that of `--out`, unless it is a project that
+    /// has taken no result, or else the task's own.
+    pub(super) fn record_dir(&mut self) -> Option<&mut OutputDir> {
+        let is_project = self.out.as_ref().is_some_and(|it| it.projects.is_project());
+        let mut dirs = self.dirs.iter_mut();
+        let (_, dir) = dirs.find(|(place, dir)| **place != Place::Out || !is_project || dir.has_saved())?;
+        Some(dir)
+    }
+
+    /// Returns whether any file had to wait for the user's consent.
+    pub(super) fn has_staged(&self) -> bool {
+        self.dirs.contains_key(&Place::Staging)
+    }
+
     /// Waits until the saved files are on disk.
     pub(crate) fn sync(&mut self) -> Result<()> {
         self.dirs.values_mut().try_for_each(OutputDir::sync)
@@ -324,7 +355,12 @@ impl Destination {
             }
         }
 
-        self.dir(Place::Out)?.take_results(staged)
+        let origins = std::mem::take(&mut self.staged_parts);
+        let project = self.dir(Place::Out)?;
+        project.take_results(staged)?;
+        origins
+            .iter()
+            .try_for_each(|origin| project.retire_earlier_runs(origin))
     }
 
     /// Names the results of other runs in the directory of `--out`, if there are any.
@@ -333,16 +369,17 @@ impl Destination {
         self.dirs.get(&Place::Out)?.leftovers(is_project)
     }
 
+    /// Names the saved files, except those that the program has written to `out/` for `--out`.
+    pub(super) fn summaries(&self) -> impl Iterator<Item = String> {
+        self.dirs
+            .iter()
+            .filter(|(place, _)| **place != Place::Out || self.outputs == Outputs::Project)
+            .filter_map(|(_, dir)| dir.summary())
+    }
+
     /// Says where the files are, if they are not where the user expects them.
     pub(crate) fn messages(&self, has_succeeded: bool) -> Vec<String> {
-        let mut messages = Vec::new();
-        for (place, dir) in &self.dirs {
-            if *place != Place::Out || self.outputs == Outputs::Project {
-                messages.extend(dir.summary());
-            }
-            messages.extend(dir.messages());
-        }
-
+        let mut messages = Vec::from_iter(self.dirs().flat_map(OutputDir::messages));
         messages.extend(self.leftovers());
 
         let is_out_unused = self

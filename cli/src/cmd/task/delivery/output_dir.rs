@@ -11,12 +11,14 @@
 //! |---|---|
 //! | normally | `mon/x` |
 //! | several parts wrote `mon/x` | `mon/part-a.txt/x`, and likewise for each of them |
+//! | the part is a row of a sweep, and `x` is not named after it | `mon/part-a.txt/x` |
 //! | the part failed | `.failed/mon/part-a.txt/x` |
 //! | the part was stopped | `.stopped/mon/part-a.txt/x` |
 
 mod leftovers;
 mod links;
 mod project;
+mod rerun;
 #[cfg(test)]
 mod tests;
 
@@ -30,9 +32,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use mesh30k_blobs::sync_group;
+use mesh30k_client::manifest::RECORDS_DIR;
 use mesh30k_ledger::types::{TimeMs, visible};
 use mesh30k_platform::files::confined::{ConfinedDir, ConfinedError, Rules};
-use mesh30k_tasks_core::spec::inheritance::PartDirs;
+use mesh30k_tasks_core::spec::layout::PartDirs;
 use mesh30k_terminal::count;
 use mesh30k_text::CommandLine;
 use mesh30k_types::blob::check_path;
@@ -52,11 +55,14 @@ const RULES: Rules = Rules {
 };
 /// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes
 /// them for results.
-const FAILED_DIR: &str = ".failed";
+pub(in crate::cmd::task) const FAILED_DIR: &str = ".failed";
 /// Holds the incomplete files of stopped parts. It is hidden for the same reason as [`FAILED_DIR`].
-const STOPPED_DIR: &str = ".stopped";
+pub(in crate::cmd::task) const STOPPED_DIR: &str = ".stopped";
 /// Holds the files that results have replaced, by the part that wrote them.
 const REPLACED_DIR: &str = ".replaced";
+
+/// A summary whose list of files is longer than this names only the first.
+const SUMMARY_BYTES_MAX: usize = 100;
 
 /// What the user lets the hosts do in the output directory.
 #[derive(Args, Clone, Copy, Default)]
@@ -111,6 +117,8 @@ enum Notice {
     /// A result was renamed, and a different, older file still has its original name.
     Stale,
     Replaced,
+    /// A row has run again, and its directory still has a file that may be the user's.
+    Unclaimed,
     Renamed,
     LinkAsText,
     /// A link or an empty directory is missing.
@@ -143,6 +151,7 @@ enum Saved {
 struct Places {
     shared: String,
     own: String,
+    may_share: bool,
     is_renamed: bool,
 }
 
@@ -157,6 +166,8 @@ pub(crate) struct OutputDir {
     notices: BTreeMap<Notice, PathSample>,
     /// What the directory holds of this task.
     saved: BTreeMap<String, Saved>,
+    /// The part of each saved file, and whether the task's record has yet to log the file.
+    writers: BTreeMap<String, (u32, bool)>,
     deferred: Vec<links::Deferred>,
     /// The files that are renamed because they are commands, by part and path in the job.
     commands: BTreeSet<(u32, String)>,
@@ -176,6 +187,8 @@ pub(crate) struct OutputDir {
     has_unknown_files: bool,
     /// The existing own directories of the parts with evicted archives, by shared directory.
     evicted_dirs: BTreeMap<String, Vec<String>>,
+    /// The directory of one row, if the task is a sweep.
+    row_dir: Option<String>,
 }
 
 /// How a part has ended, which decides where its files go.
@@ -186,18 +199,19 @@ pub(crate) enum Ending {
     Stopped,
 }
 
-/// The part that wrote a file. Both directories are prefixes for a relative path.
+/// The part that wrote a file.
 #[derive(Clone)]
 pub(crate) struct Origin {
     part: u32,
-    shared_dir: String,
-    own_dir: String,
+    dirs: PartDirs,
     ending: Ending,
     /// True if this command has retried the part, so that no earlier delivery has saved its files.
     pub(super) is_retried: bool,
     /// True if an earlier delivery may have saved the part's files. A file that is newer than the
     /// task is then kept, because it is either that copy or the user's edit of it.
     pub(super) is_repeated: bool,
+    /// True if the task continues the work of others, so that their files are not out of date.
+    pub(super) is_later_step: bool,
 }
 
 impl Consent {
@@ -232,24 +246,24 @@ impl Origin {
         Self::with_dirs(part, PartDirs::new(part, name), ending)
     }
 
-    /// Returns the origin of a part of a task with `--all`.
-    pub(super) fn of_member(part: u32, name: &str, ending: Ending) -> Self {
-        Self::with_dirs(part, PartDirs::of_member(part, name), ending)
-    }
-
     /// Returns where a file of the part goes, unless it collides or is renamed.
-    pub(super) fn shared_path(&self, path: &str) -> PathBuf {
-        Path::new(&self.shared_dir).join(path)
+    pub(super) fn usual_path(&self, path: &str) -> PathBuf {
+        let dir = if self.dirs.may_share(path) {
+            &self.dirs.shared
+        } else {
+            &self.dirs.own
+        };
+        Path::new(dir).join(path)
     }
 
-    fn with_dirs(part: u32, PartDirs { shared, own }: PartDirs, ending: Ending) -> Self {
+    pub(super) const fn with_dirs(part: u32, dirs: PartDirs, ending: Ending) -> Self {
         Self {
             part,
-            shared_dir: shared,
-            own_dir: own,
+            dirs,
             ending,
             is_retried: false,
             is_repeated: false,
+            is_later_step: false,
         }
     }
 }
@@ -280,6 +294,7 @@ impl OutputDir {
             task_id: task.id,
             notices: BTreeMap::new(),
             saved: BTreeMap::new(),
+            writers: BTreeMap::new(),
             deferred: Vec::new(),
             commands: BTreeSet::new(),
             unsaved_parts: BTreeSet::new(),
@@ -289,6 +304,7 @@ impl OutputDir {
             collision: None,
             has_unknown_files: false,
             evicted_dirs: BTreeMap::new(),
+            row_dir: None,
         })
     }
 
@@ -305,7 +321,7 @@ impl OutputDir {
             self.commands.insert((origin.part, path.to_owned()));
         }
         let places = self.places(origin, path);
-        let target = self.place(origin, places.shared, places.own)?;
+        let target = self.place(origin, &places)?;
         if places.is_renamed {
             self.note(Notice::Renamed, &target);
         }
@@ -316,6 +332,7 @@ impl OutputDir {
             return Ok(fill(&mut io::sink())?);
         }
         self.write(origin.part, &target, is_executable, None, fill)?;
+        self.writers.insert(target.clone(), (origin.part, true));
 
         if places.is_renamed && self.differs(&original_path(&target), &target) {
             self.note(Notice::Stale, &original_path(&target));
@@ -466,6 +483,10 @@ impl OutputDir {
                      {paths}"
                 )
             }
+            Notice::Unclaimed => format!(
+                "warning: kept {files} in {dir} that may be yours, beside the new results of their \
+                 rows: {paths}; delete what is out of date"
+            ),
             Notice::Renamed => format!(
                 "warning: renamed {files} in {dir} that your tools might run: {paths}\n\
                  If you trust the hosts, {keep_names}"
@@ -484,11 +505,11 @@ impl OutputDir {
     /// for that part are the only copies.
     pub(super) fn note_evicted(&mut self, origin: Origin) {
         self.has_unknown_files = true;
-        if self.root.directory(origin.own_dir.as_ref()).is_ok() {
+        if self.root.directory(origin.dirs.own.as_ref()).is_ok() {
             self.evicted_dirs
-                .entry(origin.shared_dir)
+                .entry(origin.dirs.shared)
                 .or_default()
-                .push(origin.own_dir);
+                .push(origin.dirs.own);
         }
     }
 
@@ -500,6 +521,22 @@ impl OutputDir {
             .then(|| self.path.join(STOPPED_DIR))
     }
 
+    pub(super) fn has_saved(&self) -> bool {
+        !self.saved.is_empty()
+    }
+
+    /// Returns this directory's path, and the files that were saved since the last call, each with
+    /// its part.
+    pub(super) fn take_saved_files(&mut self) -> (PathBuf, Vec<(String, u32)>) {
+        let mut files = Vec::new();
+        for (path, (part, is_new)) in &mut self.writers {
+            if std::mem::take(is_new) && self.saved.contains_key(path) {
+                files.push((path.clone(), *part));
+            }
+        }
+        (self.path.clone(), files)
+    }
+
     /// Returns whether the task has no file for this directory.
     pub(super) fn is_unused(&self) -> bool {
         self.claims.is_empty() && !self.has_unknown_files
@@ -507,14 +544,19 @@ impl OutputDir {
 
     /// Names the files of the successful parts.
     pub(crate) fn summary(&self) -> Option<String> {
-        let paths = sample(self.results().map(|(path, saved)| saved.describe(path)));
-        (paths.count() > 0).then(|| {
-            format!(
-                "saved {} in {}: {paths}",
-                count(paths.count(), "file"),
-                self.path.display()
-            )
-        })
+        let described = self.results().map(|(path, saved)| saved.describe(path));
+        let described = Vec::from_iter(described.filter(|path| !is_setting(path)));
+        let mut paths = sample(described.iter()).to_string();
+        if let [first, others @ ..] = described.as_slice()
+            && !others.is_empty()
+            && paths.len() > SUMMARY_BYTES_MAX
+        {
+            paths = format!("{} and {} more", visible(first), others.len());
+        }
+
+        let files = count(described.len(), "file");
+        (!described.is_empty())
+            .then(|| format!("saved {files} in {}: {paths}", self.path.display()))
     }
 
     /// Says where files are, if they are not where the user expects them.
@@ -552,20 +594,8 @@ impl OutputDir {
     /// slash; the returned paths never do.
     fn places(&self, origin: &Origin, path: &str) -> Places {
         let is_command = self.commands.contains(&(origin.part, path.to_owned()));
-        let [shared, own] = [&origin.shared_dir, &origin.own_dir].map(|dir| {
-            let path = format!("{dir}{path}");
-            let renamed = match self.names {
-                Names::Data => {
-                    let safe = safe_path(&path, &origin.own_dir);
-                    if is_command && !safe.ends_with(UNTRUSTED) {
-                        format!("{safe}{UNTRUSTED}")
-                    } else {
-                        safe
-                    }
-                }
-                Names::OutsideProjects => path_outside_projects(&path, &origin.own_dir),
-                Names::All => path,
-            };
+        let [shared, own] = [&origin.dirs.shared, &origin.dirs.own].map(|dir| {
+            let renamed = self.renamed(&format!("{dir}{path}"), origin, is_command);
             renamed.trim_end_matches('/').to_owned()
         });
 
@@ -575,21 +605,46 @@ impl OutputDir {
             Ending::Stopped => format!("{STOPPED_DIR}/{own}"),
         };
         Places {
-            is_renamed: shared.strip_prefix(&origin.shared_dir) != Some(path.trim_end_matches('/')),
+            is_renamed: shared.strip_prefix(&origin.dirs.shared)
+                != Some(path.trim_end_matches('/')),
+            may_share: origin.dirs.may_share(path),
             shared,
             own,
         }
     }
 
+    /// Applies this directory's rule for names to a path.
+    fn renamed(&self, path: &str, origin: &Origin, is_command: bool) -> String {
+        match self.names {
+            Names::Data => {
+                let safe = safe_path(path, &origin.dirs.own);
+                if is_command && !safe.ends_with(UNTRUSTED) {
+                    format!("{safe}{UNTRUSTED}")
+                } else {
+                    safe
+                }
+            }
+            Names::OutsideProjects => outside_records(&path_outside_projects(path, &origin.dirs.own)),
+            Names::All => outside_records(path),
+        }
+    }
+
     /// Chooses the path of a file, and moves the files that collide with it.
-    fn place(&mut self, origin: &Origin, shared: String, own: String) -> Result<String> {
+    fn place(&mut self, origin: &Origin, places: &Places) -> Result<String> {
+        let shared = places.shared.clone();
+        let own = places.own.clone();
         if origin.ending != Ending::Succeeded {
             return self.reserve(own);
         }
 
-        let path = shared.strip_prefix(&origin.shared_dir).unwrap_or(&shared);
+        let path = shared.strip_prefix(&origin.dirs.shared).unwrap_or(&shared);
         let colliding = self.colliding(&shared);
-        if colliding.is_empty()
+        // An earlier run of the row may have collided with rows that this task lacks.
+        let was_separated =
+            origin.dirs.is_row() && places.may_share && self.root.file(own.as_ref()).is_ok();
+        if places.may_share
+            && !was_separated
+            && colliding.is_empty()
             && !self.separated.contains(&shared)
             && !self.collides_with_evicted(origin, path)
         {
@@ -609,7 +664,7 @@ impl OutputDir {
             })?;
         }
 
-        if self.collision.is_none() && !is_setting(&shared) {
+        if self.collision.is_none() && !origin.dirs.is_row() && !is_setting(&shared) {
             self.collision = Some(format!(
                 "several parts wrote {shared}, so each has its own directory, as in {}",
                 self.path.join(&own).display()
@@ -625,6 +680,9 @@ impl OutputDir {
     fn relocate(&mut self, origin: &Origin, from: &str, to: &str) -> Result<()> {
         let _lock = self.lock();
         self.saved.remove(from);
+        if let Some((part, _)) = self.writers.remove(from) {
+            self.writers.insert(to.to_owned(), (part, true));
+        }
         let Some(saved) = ExistingFile::read(&self.root, from)? else {
             self.root.file(to.as_ref())?;
             self.record(origin.part, to, TargetState::Identical);
@@ -691,6 +749,13 @@ impl OutputDir {
     /// Moves a file, a link or a directory to [`REPLACED_DIR`]. `writer` is the part that wrote
     /// it, if that is known.
     pub(crate) fn set_aside(&mut self, path: &str, writer: Option<&str>) -> io::Result<()> {
+        let backup = self.move_to_replaced(path, writer)?;
+        self.note(Notice::Replaced, &backup);
+        Ok(())
+    }
+
+    /// Like [`Self::set_aside`], but without a warning. Returns the new path.
+    fn move_to_replaced(&self, path: &str, writer: Option<&str>) -> io::Result<String> {
         let backup = match writer {
             Some(writer) => format!("{REPLACED_DIR}/{writer}/{path}"),
             None => format!("{REPLACED_DIR}/before-{}/{path}", self.task_id),
@@ -704,9 +769,7 @@ impl OutputDir {
             }
             Err(error) => return Err(error.into()),
         }
-
-        self.note(Notice::Replaced, &backup);
-        Ok(())
+        Ok(backup)
     }
 
     fn record(&mut self, part: u32, path: &str, room: TargetState) {
@@ -736,10 +799,11 @@ impl OutputDir {
     /// Returns whether the files on disk suggest that an evicted part wrote the same path.
     fn collides_with_evicted(&self, origin: &Origin, path: &str) -> bool {
         let exists_in = |dir: &String| self.root.entry(&Path::new(dir).join(path)).is_ok();
-        let is_taken = self.has_unknown_files && origin.is_retried && exists_in(&origin.shared_dir);
+        let is_taken =
+            self.has_unknown_files && origin.is_retried && exists_in(&origin.dirs.shared);
         let mut siblings = self
             .evicted_dirs
-            .get(&origin.shared_dir)
+            .get(&origin.dirs.shared)
             .into_iter()
             .flatten();
         is_taken || siblings.any(exists_in)
@@ -773,6 +837,17 @@ impl OutputDir {
             .map(str::to_owned)
             .collect()
     }
+}
+
+/// Renames the directory of the records in a host's path, so that no job can forge one. Some file
+/// systems ignore case.
+fn outside_records(path: &str) -> String {
+    let names = path.split('/').map(|name| {
+        let is_reserved = name.to_lowercase().to_uppercase().eq_ignore_ascii_case(RECORDS_DIR);
+        let suffix = if is_reserved { UNTRUSTED } else { "" };
+        format!("{name}{suffix}")
+    });
+    Vec::from_iter(names).join("/")
 }
 
 /// Leaves out the settings that tools have written.

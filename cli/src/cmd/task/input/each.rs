@@ -20,6 +20,7 @@ use super::hazards::Draft;
 use super::source::Kind;
 use super::template::{CommandLine, Placeholder, Values};
 use super::tree::{self, Root};
+use crate::cmd::task::record::sent_files::SentFiles;
 use crate::sending::refuse_omissions;
 
 /// The directory in which a part finds its file. It also keeps a name with a leading dash from
@@ -128,11 +129,12 @@ pub(super) fn store(
     kind: Kind,
     line: &CommandLine,
     root: &Root,
+    sent: &mut SentFiles,
 ) -> Result<Vec<PartSpec>> {
     let takes_path = line.uses(Placeholder::Path);
     let is_mounted = kind == Kind::Wasm || takes_path || line.uses(Placeholder::Name);
     let empty = client.put_blob_bytes(&[])?;
-    let entries = tree::store_files(client, files, kind)?;
+    let entries = tree::store_files(client, files, kind, sent)?;
 
     let mut parts = Vec::new();
     let mut listings = Vec::new();
@@ -152,11 +154,11 @@ pub(super) fn store(
             entry.content().unwrap_or(empty)
         };
         parts.push(PartSpec {
+            values: vec![name.clone()],
             name,
             stdin,
             args: line.expand(&values),
             mounts: Vec::new(),
-            values: Vec::new(),
         });
     }
 

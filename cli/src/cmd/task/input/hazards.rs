@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use mesh30k_ledger::types::is_unprintable;
+use mesh30k_tasks_core::spec::sweep::KEY_COLUMNS_MAX;
 use mesh30k_text::CommandLine;
 
 use super::template::{Placeholder, Template, Values};
@@ -38,7 +39,7 @@ enum Role {
 /// A part before its input is stored.
 #[derive(Debug)]
 pub(crate) struct Draft {
-    /// The path below the directory of `--each`, the label of a row, or the index of `--array`.
+    /// The path below the directory of `--each`, the name of a row, or the index of `--array`.
     pub(crate) name: String,
     pub(crate) values: Values,
 }
@@ -244,6 +245,24 @@ pub(crate) fn check_collisions(args: &[String], columns: &[String], parts: &[Dra
     Ok(())
 }
 
+/// Returns the positions of the columns after which the arguments name all their output files. For
+/// `out/{sample}.bam`, that is the column `sample`.
+pub(super) fn key_columns(args: &[String], columns: &[String]) -> Vec<usize> {
+    let mut keys = Vec::from_iter(0..columns.len());
+    let mut has_outputs = false;
+    for output in args.iter().flat_map(|arg| outputs(arg, columns)) {
+        let used = Vec::from_iter(output.placeholders());
+        // A row's number changes when other rows are left out.
+        if !used.contains(&Placeholder::Index) {
+            has_outputs = true;
+            keys.retain(|key| used.contains(&Placeholder::Column(*key)));
+        }
+    }
+
+    keys.truncate(if has_outputs { KEY_COLUMNS_MAX } else { 0 });
+    keys
+}
+
 /// Returns the paths below `out/` in `arg` that contain a placeholder, such as `out/{name}.png`.
 /// Constant paths are skipped, because each part then gets its own directory.
 fn outputs(arg: &str, columns: &[String]) -> Vec<Template> {
@@ -281,6 +300,20 @@ pub(super) fn option_value(arg: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn key_columns_are_those_that_name_the_outputs() {
+        let columns = ["depth", "sample"].map(String::from);
+        for (args, expected) in [
+            ("--depth|{depth}|out/{sample}.bam", [1].as_slice()),
+            ("out/{sample}-{depth}.log|out/{sample}.bam", &[1]),
+            ("out/{sample}-{index}.bam", &[]),
+            ("{depth}|{sample}|out/a.bam", &[]),
+        ] {
+            let args = Vec::from_iter(args.split('|').map(String::from));
+            assert_eq!(key_columns(&args, &columns), expected, "{args:?}");
+        }
+    }
 
     /// Runs a check on arguments that are separated by `|`.
     fn passes(

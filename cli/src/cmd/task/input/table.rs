@@ -8,21 +8,20 @@ use mesh30k_api::tasks::PARTS_MAX;
 use mesh30k_table::{DecimalMark, Row};
 use mesh30k_text::nearest;
 
-use super::decimals;
 use super::hazards::Draft;
 use super::template::{Placeholder, Template, Values, looks_like_column};
+use super::{decimals, row_name};
 use crate::output::note;
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// Bounds the memory for a file of short values.
 const VALUES_MAX: usize = 10_000_000;
-/// A longer name of a part is cut, because it may become the name of a directory.
-const NAME_CHARS_MAX: usize = 60;
 
 /// A table. A list has the columns `{}` and `{name}`.
 #[derive(Debug)]
 pub(crate) struct Table {
     pub(crate) columns: Vec<String>,
+    pub(super) is_list: bool,
     rows: Vec<Row>,
 }
 
@@ -98,6 +97,7 @@ impl Table {
 
         Self {
             columns: vec![String::new(), "name".to_owned()],
+            is_list: true,
             rows: rows.collect(),
         }
     }
@@ -114,7 +114,11 @@ impl Table {
         if columns.is_empty() {
             bail!("the file is empty");
         }
-        Ok(Self { columns, rows })
+        Ok(Self {
+            columns,
+            is_list: false,
+            rows,
+        })
     }
 
     fn check_rows(&self) -> Result<()> {
@@ -214,20 +218,13 @@ impl Table {
         Ok(used_columns)
     }
 
-    /// Returns the part of each row. It is named after as few leading values as tell the rows
-    /// apart.
+    /// Returns the part of each row.
     pub(crate) fn drafts(&self) -> Vec<Draft> {
-        let width = (1..=self.columns.len().min(NAME_CHARS_MAX)).find(|width| {
-            let mut seen = BTreeSet::new();
-            self.rows
-                .iter()
-                .all(|row| seen.insert(label(&row.cells[..*width])))
-        });
-
         let drafts = self.rows.iter().enumerate().map(|(index, row)| Draft {
-            name: match width {
-                Some(width) => label(&row.cells[..width]),
-                None => format!("{},{index}", label(&row.cells[..1])),
+            name: if self.is_list {
+                row_name::of_line(&row.cells[0])
+            } else {
+                row_name::of_row(&self.columns, &row.cells)
             },
             values: Values {
                 index: index.to_string(),
@@ -251,31 +248,20 @@ fn is_used_column(word: &str, args: &[String]) -> bool {
         })
 }
 
-/// Joins values into the name of a part.
-fn label(cells: &[String]) -> String {
-    // A slash would put the part's files into a subdirectory of `--out`.
-    cells
-        .join(",")
-        .replace(['/', '\\'], "_")
-        .chars()
-        .take(NAME_CHARS_MAX)
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
-    /// Returns `NAME=ARGUMENT` for each part.
+    /// Returns `FIRST=ARGUMENT` for each part, where `FIRST` is its first value.
     fn parts(text: &str, extension: &str, arg: &str) -> Result<Vec<String>> {
         let table = Table::parse(text, extension, &[arg.to_owned()], None)?;
         let template = Template::with_columns(arg, &table.columns);
         Ok(table
             .drafts()
             .iter()
-            .map(|part| format!("{}={}", part.name, template.expand(&part.values)))
+            .map(|part| format!("{}={}", part.values.cells[0], template.expand(&part.values)))
             .collect())
     }
 
@@ -335,21 +321,17 @@ mod tests {
     fn list_has_no_header() {
         assert_eq!(
             parts("a.1\n\nd/b.fq\n", "txt", "{}:{name}").unwrap(),
-            ["a.1=a.1:a.1", "d_b.fq=d/b.fq:b"]
+            ["a.1=a.1:a.1", "d/b.fq=d/b.fq:b"]
         );
         assert_eq!(parts("1\nprint", "", "{} x{1}").unwrap().len(), 2);
     }
 
     #[test]
-    fn names_tell_the_rows_apart() {
-        assert_eq!(
-            parts("a,b,c\n1,1,x\n1,2,y", "csv", "{c}").unwrap(),
-            ["1,1=x", "1,2=y"]
-        );
-        assert_eq!(
-            parts("a\nx/y\nx_y", "csv", "{a}").unwrap(),
-            ["x_y,0=x/y", "x_y,1=x_y"]
-        );
+    fn name_does_not_depend_on_the_other_rows() {
+        for text in ["a,b\n1,x", "a,b\n1,x\n2,x", "b,a\nx,1\ny,1"] {
+            let table = Table::parse(text, "csv", &["{a}".to_owned()], None).unwrap();
+            assert_eq!(table.drafts()[0].name, "a=1,b=x", "{text:?}");
+        }
     }
 
     #[test]

@@ -12,11 +12,12 @@ use mesh30k_types::native::Outputs;
 
 use crate::output::note;
 
-/// Resolves the prefixes of `--after` to full ids. `read_now` has the local paths that are read at
+/// Checks the tasks of `--after`, and returns their ids. `read_now` has the local paths that are read at
 /// submission, so the output of those tasks cannot change them.
 pub(super) fn find(
     client: &ApiClient,
     prefixes: &[String],
+    allows_failed: bool,
     read_now: &[&Path],
 ) -> Result<Vec<Hash>> {
     let mut ids = Vec::new();
@@ -42,9 +43,15 @@ pub(super) fn find(
             ));
         }
 
-        if task.state.has_ended() && task.outcome() != TaskState::Done {
+        let way_out = match task.outcome() {
+            TaskState::Queued | TaskState::Running | TaskState::Done => None,
+            TaskState::Failed if allows_failed => None,
+            TaskState::Failed => Some("; --allow-failed starts it anyway"),
+            TaskState::Cancelled | TaskState::Damaged => Some(""),
+        };
+        if let Some(way_out) = way_out {
             notices.insert(format!(
-                "warning: task {id} has not succeeded, so this task is cancelled at once"
+                "warning: task {id} has not succeeded, so this task is cancelled at once{way_out}"
             ));
         }
         if let Some(dir) = &task.work_dir
@@ -58,6 +65,14 @@ pub(super) fn find(
         if task.outputs != Outputs::Project {
             let dir = inherited_out_dir(task.output_dir.as_deref(), task.work_dir.as_deref());
             notices.insert(format!("a job finds the out/ of task {id} in ./{dir}"));
+        } else if output_dir.is_some() && !task.columns.is_empty() {
+            // The rows' directories are where `--out` has them.
+            if !task.key_columns.is_empty() {
+                notices.insert(format!(
+                    "a job finds the rows' directories of task {id} below its --out, but a file \
+                     that is named after its row at its original path"
+                ));
+            }
         } else if output_dir.is_some() {
             notices.insert(format!(
                 "a job finds the files of task {id} at their original paths, and not below its \

@@ -181,6 +181,7 @@ impl Weight {
         let dirs = options.output_dir.iter().chain(&options.work_dir);
         let strings = of_command
             .chain(of_secrets)
+            .chain(&options.columns)
             .chain([&spec.label])
             .chain(dirs);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
@@ -189,6 +190,7 @@ impl Weight {
         let list_bytes = encode(&(
             spec.program.mounts(),
             &options.hosts,
+            &options.excluded_hosts,
             &options.callers,
             &options.mandate,
         ))
@@ -196,6 +198,11 @@ impl Weight {
 
         let sizes = string_bytes.chain(part_bytes).chain([
             list_bytes,
+            // The task's record has a second copy.
+            options
+                .origin
+                .as_ref()
+                .map_or(0, |origin| origin.memory_bytes().saturating_mul(2)),
             options.after.len().saturating_mul(DEPENDENCY_BYTES),
         ]);
         sizes.fold(TASK_BYTES, usize::saturating_add) as u64
@@ -234,7 +241,7 @@ impl Weight {
 
     /// Estimates the memory of one part.
     pub fn part_bytes(part: &PartSpec) -> usize {
-        let strings = part.args.iter().chain([&part.name]);
+        let strings = part.args.iter().chain(&part.values).chain([&part.name]);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
         string_bytes
             .chain([encode(&part.mounts).len()])

@@ -20,6 +20,7 @@ mod group;
 mod liars;
 mod parts;
 mod progress;
+mod revisions;
 mod tabs;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,6 +37,7 @@ use self::parts::PartHistory;
 pub use self::parts::{FreeOrder, PartState, PlacedRun};
 pub use self::progress::LiveRuns;
 use self::progress::Pace;
+pub use self::revisions::{REVISIONS_MAX, Revision};
 use self::tabs::Tabs;
 pub use self::tabs::{Charge, Invoice, Settlement, Tab, TabId};
 use crate::order::{KEEP_MS, RunId};
@@ -81,6 +83,7 @@ pub struct TaskRecord {
     counts: BTreeMap<PartStatus, u32>,
     pace: Pace,
     histories: Vec<PartHistory>,
+    revisions: Vec<Revision>,
     /// The latest runs that were given up, with their hosts, oldest first.
     given_up: VecDeque<(NodeId, RunId)>,
     checkpoints: BTreeMap<u32, PartCheckpoints>,
@@ -89,6 +92,8 @@ pub struct TaskRecord {
     detached: BTreeSet<(u32, CandidateId)>,
     /// The parts with a non-zero exit code or a failure.
     failed: BTreeSet<u32>,
+    /// How many of those had failed before the latest retry, which has not run them again.
+    earlier_failures: u32,
     /// The failures for which waiting parts run again.
     doubted: BTreeMap<u32, PartResult>,
     end_order: Vec<u32>,
@@ -144,11 +149,13 @@ impl TaskRecord {
             .into(),
             pace: Pace::default(),
             histories: vec![PartHistory::default(); spec.parts.len()],
+            revisions: vec![Revision::first(submission)],
             given_up: VecDeque::new(),
             checkpoints: BTreeMap::new(),
             warnings: Vec::new(),
             detached: BTreeSet::new(),
             failed: BTreeSet::new(),
+            earlier_failures: 0,
             doubted: BTreeMap::new(),
             end_order: Vec::new(),
             versions: BTreeMap::new(),
@@ -300,12 +307,19 @@ impl TaskRecord {
             }
             Event::Read => self.is_read = true,
             Event::RetriedByLogin => self.is_retried_by_login = true,
+            Event::HostsExcluded(_) => self.note(
+                at,
+                None,
+                Stage::Queued,
+                "more hosts were excluded".to_owned(),
+            ),
             Event::LimitsChanged(_) => self.note(
                 at,
                 None,
                 Stage::Queued,
                 "the limits were changed".to_owned(),
             ),
+            Event::Revised { code, .. } => self.on_revised(at, *code),
             Event::Retried {
                 max_cost,
                 mandate,
@@ -328,6 +342,8 @@ impl TaskRecord {
             label: submission.spec.label.clone(),
             name: submission.spec.options.name.clone(),
             after: submission.spec.options.after.clone(),
+            columns: submission.spec.options.columns.clone(),
+            key_columns: submission.spec.options.key_columns.clone(),
             token: submission.token_name,
             resources: submission.spec.program.resources(),
             model_call: None,
@@ -378,6 +394,11 @@ impl TaskRecord {
     /// Returns whether the task has not ended, and a dashboard login has started its current retry.
     pub const fn is_retried_by_login(&self) -> bool {
         self.is_retried_by_login
+    }
+
+    /// Returns the number of parts that have failed since the task was submitted or last retried.
+    pub fn new_failures(&self) -> u32 {
+        self.parts_failed().saturating_sub(self.earlier_failures)
     }
 
     pub const fn max_cost(&self) -> Uftns {
@@ -488,7 +509,7 @@ impl TaskRecord {
             at,
             None,
             Stage::Queued,
-            "its dependencies have succeeded".to_owned(),
+            "its dependencies have ended".to_owned(),
         );
     }
 
@@ -610,6 +631,7 @@ impl TaskRecord {
     ) {
         self.discard_suspect_results(at);
         self.reopen_parts(at, failed);
+        self.earlier_failures = self.parts_failed();
         self.pace.resume(at);
         if let Some(group) = &mut self.group {
             group.delivered.retain(|part| !self.waiting.contains(part));

@@ -15,6 +15,7 @@ use mesh30k_types::native::{OUT_DIR, Outputs};
 use mesh30k_types::output::PathSample;
 
 use crate::spec::TaskSpec;
+use crate::spec::layout::PartDirs;
 
 /// Where a dependency's `out/` appears if it has no output directory.
 const DEFAULT_DIR: &str = "in/";
@@ -33,62 +34,26 @@ pub enum InheritanceError {
     Tree(#[from] TreeError),
 }
 
-/// The directories for the files of one part. Both are prefixes for a relative path.
-pub struct PartDirs {
-    /// For a path that only this part has written.
-    pub shared: String,
-    /// For a path that several parts have written.
-    pub own: String,
+/// One part's version of a path.
+struct Version {
+    /// The path in the part's own directory.
+    own: String,
+    may_share: bool,
+    entry: TreeEntry,
 }
 
 /// Collects what the parts of one task have written.
 pub struct WrittenFiles<'a> {
     spec: &'a TaskSpec,
     out_dir: String,
-    /// The versions of each path, each with the path that it gets if there are several.
-    versions: BTreeMap<String, Vec<(String, TreeEntry)>>,
+    /// The versions of each shared path.
+    versions: BTreeMap<String, Vec<Version>>,
     bytes: usize,
 }
 
 impl From<InheritanceError> for Failure {
     fn from(error: InheritanceError) -> Self {
         Self::invalid(error.to_string())
-    }
-}
-
-impl PartDirs {
-    /// Returns the directories of a part. For example, the part `data/a.csv` has `data/` and
-    /// `data/part-a.csv/`. A part whose name is not a relative path is identified by its index.
-    pub fn new(part: u32, name: &str) -> Self {
-        let name = if check_path(name).is_ok() { name } else { "" };
-        let (shared, file) = name
-            .rsplit_once('/')
-            .map_or((String::new(), name), |(dir, file)| {
-                (format!("{dir}/"), file)
-            });
-        // With its prefix, the label must fit the 255 bytes of a file name.
-        let label = if (1..=250).contains(&file.len()) {
-            file.to_owned()
-        } else {
-            part.to_string()
-        };
-        Self {
-            own: format!("{shared}part-{label}/"),
-            shared,
-        }
-    }
-
-    /// A part of a task with `all` always has its own directory, which is named after its member.
-    pub fn of_member(part: u32, name: &str) -> Self {
-        let own = if check_path(name).is_ok() {
-            format!("{name}/")
-        } else {
-            format!("part-{part}/")
-        };
-        Self {
-            shared: own.clone(),
-            own,
-        }
     }
 }
 
@@ -132,17 +97,7 @@ impl<'a> WrittenFiles<'a> {
     /// # Errors
     /// Fails as soon as the entries exceed one listing.
     pub fn add(&mut self, part: u32, path: &str, entry: TreeEntry) -> Result<(), InheritanceError> {
-        let name = self
-            .spec
-            .parts
-            .get(part as usize)
-            .map_or("", |part| &part.name);
-        let dirs = if self.spec.options.all && !self.spec.options.compare {
-            PartDirs::of_member(part, name)
-        } else {
-            PartDirs::new(part, name)
-        };
-
+        let dirs = self.dirs_of(part);
         let below_out = match self.spec.program.outputs() {
             Outputs::OutDir => Some(path),
             Outputs::Changes => path
@@ -150,18 +105,53 @@ impl<'a> WrittenFiles<'a> {
                 .and_then(|rest| rest.strip_prefix('/')),
             Outputs::Project => None,
         };
-        let (shared, own) = match (below_out, path.strip_prefix(&self.out_dir)) {
-            (Some(path), _) => (
-                [&self.out_dir, &dirs.shared, path].concat(),
-                [&self.out_dir, &dirs.own, path].concat(),
-            ),
-            (None, Some(inner)) => (path.to_owned(), [&self.out_dir, &dirs.own, inner].concat()),
-            (None, None) => (path.to_owned(), [&dirs.own, path].concat()),
+        let shared = match below_out {
+            Some(path) => [&self.out_dir, &dirs.shared, path].concat(),
+            None => path.to_owned(),
         };
+        let (parent, inner) = match below_out {
+            Some(path) => (self.out_dir.clone(), path),
+            None => self.split_at_output(path, &dirs),
+        };
+        let own = [&parent, &dirs.own, inner].concat();
 
         add_listing_bytes(&mut self.bytes, &own, &entry)?;
-        self.versions.entry(shared).or_default().push((own, entry));
+        self.versions.entry(shared).or_default().push(Version {
+            own,
+            may_share: dirs.may_share(inner),
+            entry,
+        });
         Ok(())
+    }
+
+    fn dirs_of(&self, part: u32) -> PartDirs {
+        let options = &self.spec.options;
+        match self.spec.parts.get(part as usize) {
+            Some(it) if options.all && !options.compare => PartDirs::of_member(part, &it.name),
+            Some(it) => PartDirs::of_row(part, &it.name, &it.values, &options.key_columns),
+            None => PartDirs::new(part, ""),
+        }
+    }
+
+    /// Returns the parent of the part's own directory for a file outside `out/`, and the file's
+    /// path in that directory.
+    fn split_at_output<'p>(&self, path: &'p str, dirs: &PartDirs) -> (String, &'p str) {
+        let program = &self.spec.program;
+        let start = program.start_dir().map(|dir| format!("{dir}/"));
+        let start = start.unwrap_or_default();
+        let Some(below_start) = path.strip_prefix(&start) else {
+            return (String::new(), path);
+        };
+
+        // With `--project`, `--out` receives all files of a row.
+        let is_saved = dirs.is_row()
+            && program.outputs() == Outputs::Project
+            && self.spec.options.output_dir.is_some();
+        match below_start.strip_prefix(&self.out_dir) {
+            Some(inner) => (start + &self.out_dir, inner),
+            None if is_saved => (start + &self.out_dir, below_start),
+            None => (String::new(), path),
+        }
     }
 
     /// Returns what the task passes on, and the paths that several parts have written.
@@ -186,21 +176,27 @@ impl<'a> WrittenFiles<'a> {
             .map(|time| time.saturating_add(1))
             .fold(started_ns, i64::max);
 
-        // A path that one part has written keeps its name. If several have, each gets its own path.
+        // A path that one part has written keeps its name, if the layout allows it. Otherwise each
+        // version gets its own path.
         let mut separated = PathSample::default();
         for (shared, mut versions) in self.versions {
             if versions
                 .iter()
-                .all(|(_, entry)| *entry == TreeEntry::Directory)
+                .all(|it| it.may_share && it.entry == TreeEntry::Directory)
             {
                 versions.truncate(1);
             }
-            match versions.as_mut_slice() {
-                [(path, _)] => *path = shared,
-                _ => separated.add(&shared),
+            if versions.iter().any(|it| it.may_share) {
+                match versions.as_mut_slice() {
+                    [only] => only.own = shared,
+                    _ => separated.add(&shared),
+                }
             }
 
-            for (path, entry) in versions {
+            for Version {
+                own: path, entry, ..
+            } in versions
+            {
                 if entries
                     .insert(path.clone(), (entry, Some(time)))
                     .is_some_and(|(_, other)| other == Some(time))
@@ -327,6 +323,36 @@ mod tests {
             forged,
             Err(InheritanceError::Collision("part-0/x".to_owned()))
         );
+    }
+
+    #[test]
+    fn lone_row_passes_on_its_files_as_out_saves_them() {
+        for (outputs, start_dir, path, expected) in [
+            (Outputs::Changes, None, "out/x", "results/part-7/x"),
+            (Outputs::Changes, None, "out/7.txt", "results/7.txt"),
+            (Outputs::Project, None, "x", "results/part-7/x"),
+            (Outputs::Project, None, "results/x", "results/part-7/x"),
+            (Outputs::Project, Some("a"), "a/x", "a/results/part-7/x"),
+        ] {
+            let mut spec = submission().spec;
+            spec.program = Program::Native(NativeProgram {
+                outputs,
+                start_dir: start_dir.map(str::to_owned),
+                ..NativeProgram::default()
+            });
+            spec.options.output_dir = Some("/w/results".to_owned());
+            spec.options.key_columns = vec![0];
+            spec.parts[0].name = "7".to_owned();
+            spec.parts[0].values = vec!["7".to_owned()];
+
+            let mut written = WrittenFiles::new(&spec);
+            written
+                .add(0, path, TreeEntry::File(BlobRef::of(b"")))
+                .unwrap();
+            let (tree, separated) = written.on_top_of(&Tree::default(), 0).unwrap();
+            assert_eq!(Vec::from_iter(tree.files().map(|it| it.0)), [expected]);
+            assert_eq!(separated.count(), 0);
+        }
     }
 
     #[test]

@@ -176,15 +176,8 @@ impl Task {
     }
 
     fn row(&self, record: &TaskRecord, live: &LiveRuns, part: u32) -> Option<PartRow> {
-        let name = self
-            .0
-            .task
-            .submission()
-            .spec
-            .parts
-            .get(part as usize)?
-            .name
-            .clone();
+        let submission = self.0.task.submission();
+        let spec = submission.spec.parts.get(part as usize)?;
         let state = record.parts().get(part as usize)?;
         let status = record.part_status(part, live)?;
 
@@ -206,7 +199,10 @@ impl Task {
 
         Some(PartRow {
             part,
-            name,
+            name: spec.name.clone(),
+            values: spec.values.clone(),
+            args: spec.args.clone(),
+            revision: record.revision_of(part),
             status,
             cause,
             time: record.part_time(part, live, now()),

@@ -133,9 +133,11 @@ fn every_file_has_one_place() {
         ),
     ] {
         let project = Project::with(&[]);
-        let messages = project
-            .deliver(outputs, out, KEEP_NAMES, &[entries])
-            .messages(true);
+        let messages = Vec::from_iter(
+            project
+                .deliver(outputs, out, KEEP_NAMES, &[entries])
+                .summaries(),
+        );
         assert_eq!(
             [project.list("results"), project.list(OWN_DIR)],
             [in_out, in_own]
@@ -212,7 +214,7 @@ fn results_stay_outside_the_project_by_default() {
         project.list(OWN_DIR),
         ".git.untrusted/config .hydra/a.yaml test_a.py"
     );
-    assert!(delivered.messages(true).concat().contains("data/5f: "));
+    assert!(String::from_iter(delivered.summaries()).contains("data/5f: "));
 }
 
 #[test]
@@ -267,6 +269,7 @@ fn home_goes_to_the_own_directory_and_its_settings_are_not_listed() {
         ".job-home/.config/a .job-home/.tool/.git/HEAD .job-home/.python>/usr/bin/python";
     let quiet = project.deliver(Outputs::Project, None, Consent::default(), &[settings; 2]);
     assert_eq!(quiet.messages(true), [""; 0]);
+    assert_eq!(quiet.summaries().next(), None);
     assert_eq!(
         project.read("../data/5f/part-1/job-home/.config/a"),
         CONTENT
@@ -282,7 +285,7 @@ fn home_goes_to_the_own_directory_and_its_settings_are_not_listed() {
     );
     assert_eq!(project.list(""), "results/fit.csv");
     assert_eq!(project.list(OWN_DIR), "job-home/runs/fit.csv job-tmp/model");
-    assert!(delivered.messages(true).concat().contains("job-home/runs"));
+    assert!(String::from_iter(delivered.summaries()).contains("job-home/runs"));
 }
 
 #[test]

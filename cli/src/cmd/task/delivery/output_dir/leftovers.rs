@@ -2,12 +2,14 @@
 //! task's.
 //!
 //! They are only reported and not moved, because several tasks may fill one directory on purpose.
+//! The other rows of the same sweep are expected, so they are not reported.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, DirEntry};
 use std::path::PathBuf;
 
 use mesh30k_platform::files::confined::is_hidden;
+use mesh30k_tasks_core::spec::layout::OWN_PREFIX;
 use mesh30k_terminal::count;
 use mesh30k_types::output::PathSample;
 
@@ -22,7 +24,7 @@ impl OutputDir {
     /// it also names all other results of other tasks.
     pub(in crate::cmd::task) fn leftovers(&self, is_project: bool) -> Option<String> {
         let results: BTreeSet<_> = self.results().map(|(path, _)| path_in_job(path)).collect();
-        if results.is_empty() {
+        if results.is_empty() && self.row_dir.is_none() {
             return None;
         }
 
@@ -52,6 +54,12 @@ impl OutputDir {
         })
     }
 
+    /// Returns whether `dir` belongs to a row with the same columns as this task's rows.
+    fn is_row_of_sweep(&self, dir: &str) -> bool {
+        let columns = self.row_dir.as_deref().and_then(columns_of);
+        columns.is_some() && columns == columns_of(dir)
+    }
+
     fn predates_task(&self, file: &DirEntry) -> bool {
         let modified = file.metadata().and_then(|metadata| metadata.modified());
         modified.is_ok_and(|modified| modified < self.task_created)
@@ -71,6 +79,7 @@ impl OutputDir {
                 let path = parent.join(entry.file_name());
                 let name = path.to_string_lossy().into_owned();
                 match entry.file_type() {
+                    Ok(kind) if kind.is_dir() && self.is_row_of_sweep(&name) => {}
                     Ok(kind) if kind.is_dir() && !is_hidden(&entry.file_name()) => {
                         pending.push_back(path);
                     }
@@ -85,11 +94,23 @@ impl OutputDir {
     }
 }
 
+/// Returns the columns in the name of a part's directory: `a` and `b` for `part-a=1,b=2`, and none
+/// for `part-7`.
+fn columns_of(dir: &str) -> Option<Vec<&str>> {
+    let name = dir.trim_end_matches('/').rsplit('/').next()?;
+    let cells = name.strip_prefix(OWN_PREFIX)?.split(',');
+    Some(
+        cells
+            .filter_map(|cell| Some(cell.split_once('=')?.0))
+            .collect(),
+    )
+}
+
 /// Removes the directory that separates the files of several parts.
 fn path_in_job(path: &str) -> String {
     let (dirs, name) = path.rsplit_once('/').unwrap_or(("", path));
     let shared = dirs
         .split_terminator('/')
-        .filter(|dir| !dir.starts_with("part-"));
+        .filter(|dir| !dir.starts_with(OWN_PREFIX));
     Vec::from_iter(shared.chain([name])).join("/")
 }

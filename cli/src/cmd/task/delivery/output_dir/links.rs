@@ -116,7 +116,8 @@ impl OutputDir {
             let places = self.places(&origin, &path);
             let is_contested = text.is_some() && writers.get(&places.shared) != Some(&1);
             let is_taken = text.is_some() && !self.colliding(&places.shared).is_empty();
-            let is_separate = origin.ending != Ending::Succeeded || is_contested || is_taken;
+            let is_separate =
+                origin.ending != Ending::Succeeded || !places.may_share || is_contested || is_taken;
             let place = if is_separate {
                 places.own
             } else {

@@ -261,7 +261,7 @@ fn hidden_names_need_their_own_consent() {
             save(&mut dir, 0, path).unwrap();
         }
         for origin in [
-            Origin::of_member(1, ".ssh", Ending::Succeeded),
+            Origin::with_dirs(1, PartDirs::of_member(1, ".ssh"), Ending::Succeeded),
             Origin::new(2, ".git/a", Ending::Succeeded),
         ] {
             dir.save(&origin, "config", false, |_| Ok(())).unwrap();
