@@ -9,7 +9,8 @@
 //!    `report` prints the bill. `live` adds the output of running parts, also for `logs`, and
 //!    `failures` lists what went wrong. The `collector` saves the files of detached tasks.
 //!
-//! `forward` and `shell` connect to a running job.
+//! The `record` says which code has produced each result, and `retry` runs parts again. `forward`
+//! and `shell` connect to a running job.
 
 mod cancel;
 mod delivery;
@@ -29,29 +30,29 @@ pub(crate) mod pending_payments;
 pub(super) mod quantity;
 mod quote;
 pub(crate) mod reconnect;
+mod record;
 mod report;
 pub(crate) mod request;
+mod retry;
 pub(crate) mod run;
 mod shell;
 mod show;
+mod table;
 mod unpack;
 mod via;
 
-use std::path::{self, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::{Args, Subcommand};
-use mesh30k_api::tasks::{MAX_COST_DEFAULT, RetryRequest, TaskState, TaskStatus};
+use mesh30k_api::tasks::{TaskState, TaskStatus};
 use mesh30k_client::ApiClient;
-use mesh30k_ledger::types::Uftns;
 use mesh30k_terminal::or_dash;
-use mesh30k_types::checkpoint::CheckpointChoice;
 
 use self::delivery::output_dir::Consent;
 use self::delivery::{Delivery, collector};
-use self::limits::LimitArgs;
 use self::logs::Logs;
-use self::request::{image, job_args, payer};
+use self::request::image;
 use self::run::like_program;
 use crate::output::note;
 use crate::render::{Output, require_text};
@@ -101,13 +102,19 @@ pub(crate) enum Task {
     /// Print the output of a task's finished parts, without waiting for the others.
     #[command(after_help = "Examples:\n  \
         mesh30k task result 5f0c9a1e > answer.txt\n  \
-        mesh30k task result 5f0c9a1e --part 3 --out files")]
+        mesh30k task result 5f0c9a1e --part 3 --out files\n  \
+        mesh30k task result sweep --table > all.csv")]
     Result {
         #[command(flatten)]
         fetch: Fetch,
         /// Fetch only this part; the first part is 0.
         #[arg(long, value_name = "N")]
         part: Option<u32>,
+        /// Print one CSV table with each part's values, state and stdout, and save no files.
+        ///
+        /// Stdout that is JSON objects, or CSV with a header, becomes columns.
+        #[arg(long, conflicts_with_all = ["part", "output", "overwrite", "keep_names"])]
+        table: bool,
     },
     /// Wait for a task and print its output. Ctrl-C leaves the task running.
     #[command(after_help = "Example: mesh30k task wait 5f0c9a1e")]
@@ -124,11 +131,13 @@ pub(crate) enum Task {
     Cancel(cancel::Cancel),
     /// Run the unfinished parts of a failed or cancelled task, and print the whole output.
     ///
-    /// A native job may get new limits. Those that you omit stay as they are.
+    /// A native job may get new limits, and with --current, your files as they are now. The limits
+    /// that you omit stay as they are.
     #[command(after_help = "Examples:\n  \
+        mesh30k task retry sweep --failed --current\n  \
         mesh30k task retry --failed 5f0c9a1e --memory 16GiB\n  \
         mesh30k task retry 5f0c9a1e --max-cost 25")]
-    Retry(Retry),
+    Retry(retry::Retry),
     /// Pull a container image into this node, and print its name with its digest.
     ///
     /// `run --image` does this by itself. With that name, it does not ask the registry again.
@@ -190,39 +199,6 @@ pub(crate) struct Fetch {
     consent: Consent,
 }
 
-/// Arguments of `task retry`.
-#[derive(Args)]
-pub(crate) struct Retry {
-    #[command(flatten)]
-    fetch: Fetch,
-    /// Also run the parts again whose exit code is not zero.
-    #[arg(long)]
-    failed: bool,
-    /// Continue from this checkpoint; needed if the last one is unconfirmed.
-    #[arg(long, value_name = "WHICH")]
-    from_checkpoint: Option<Start>,
-    #[command(flatten)]
-    limits: LimitArgs,
-    /// New spending limit for the whole task, in FTNS.
-    #[arg(long, value_name = "FTNS", help_heading = "Payment")]
-    max_cost: Option<Uftns>,
-    /// Key that pays; needed if the task was started with --key and you raise the limit.
-    #[arg(long, help_heading = "Payment")]
-    key: Option<String>,
-    /// Print the task's id and return at once.
-    #[arg(long, conflicts_with_all = ["output", "overwrite", "keep_names"])]
-    detach: bool,
-}
-
-/// Where the parts of a retry start.
-#[derive(Clone, Copy, clap::ValueEnum)]
-enum Start {
-    Last,
-    Previous,
-    Confirmed,
-    None,
-}
-
 impl Task {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         if !matches!(
@@ -242,7 +218,10 @@ impl Task {
             Self::Files(files) => files.run(session),
             Self::Shell(shell) => like_program(|| shell.run(session)),
             Self::Forward(forward) => forward.run(session),
-            Self::Result { fetch, part } => like_program(|| fetch.result(session, part)),
+            Self::Result {
+                fetch, table: true, ..
+            } => like_program(|| fetch.table(session)),
+            Self::Result { fetch, part, .. } => like_program(|| fetch.result(session, part)),
             Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish()),
             Self::Cancel(cancel) => cancel.run(session),
             Self::Retry(retry) => like_program(|| retry.run(session)),
@@ -317,71 +296,14 @@ impl Fetch {
         Delivery::new(client, task, self.output.as_deref(), self.consent, session)
     }
 
+    fn table(&self, session: &Session) -> Result<u8> {
+        require_text("--table prints CSV; omit --table or --json")?;
+        let (client, task) = self.task.find_with_output(session)?;
+        table::print(session, &client, &task)
+    }
+
     fn result(&self, session: &Session, part: Option<u32>) -> Result<u8> {
         self.delivery(session)?.fetch_finished(part)?.finish()
-    }
-}
-
-impl Retry {
-    fn run(&self, session: &Session) -> Result<u8> {
-        let (client, task) = self.fetch.task.find(session)?;
-        let secrets = job_args::read_secrets(task.secret_names.clone())?;
-        let limits = self.limits.native()?;
-        let mut request = RetryRequest {
-            max_cost_uftns: self.max_cost,
-            mandate: None,
-            failed: self.failed,
-            from_checkpoint: self.from_checkpoint.map(|start| match start {
-                Start::Last => CheckpointChoice::Last,
-                Start::Previous => CheckpointChoice::Previous,
-                Start::Confirmed => CheckpointChoice::Confirmed,
-                Start::None => CheckpointChoice::None,
-            }),
-            limits,
-            code: None,
-            secrets,
-        };
-
-        if let Some(key) = &self.key {
-            let default = Uftns(MAX_COST_DEFAULT.0.saturating_add(task.bill.cost_uftns.0));
-            request.mandate = payer::mandate(
-                &session.wallet(key)?,
-                task.id,
-                self.max_cost.unwrap_or(default),
-            )?;
-        }
-
-        let recorded_dir = task.output_dir.as_deref().map(PathBuf::from);
-        let given_dir = self
-            .fetch
-            .output
-            .as_deref()
-            .map(path::absolute)
-            .transpose()?;
-        let is_same_dir = collector::records_directory(&task)
-            && (given_dir.is_none() || given_dir == recorded_dir);
-        let earlier = if is_same_dir {
-            Some(client.task_parts(&task.id)?)
-        } else {
-            None
-        };
-
-        let task = client.retry_task(&task.id, &request)?;
-        if self.detach {
-            return run::detach(&client, &task);
-        }
-
-        let mut delivery = Delivery::new(
-            client,
-            task,
-            self.fetch.output.as_deref(),
-            self.fetch.consent,
-            session,
-        )?;
-        if let Some(earlier) = earlier {
-            delivery.continue_after(&earlier);
-        }
-        delivery.follow()?.finish()
     }
 }
 

@@ -13,6 +13,7 @@ fn files_come_back_and_enter_the_project_only_with_consent() {
     sweep_loses_no_result(&user);
     project_has_its_own_path_or_says_so(&user);
     results_of_an_earlier_run_are_named(&user);
+    rerun_replaces_its_rows_and_the_table_marks_failures(&user);
     collector_takes_over_when_the_terminal_closes(&user);
     uv_checks_a_lock_only_in_confinement(&user);
     incomplete_list_of_live_files_fails(&user);
@@ -137,6 +138,36 @@ fn results_of_an_earlier_run_are_named(user: &Member) {
     let job = "--out parts -- sh -c 'echo >out/x.txt'";
     let runs = format!("mesh30k run --array 1-2 {job}; mesh30k run {job}");
     exits(user, 0, &runs, &["other runs: part-1/x.txt, part-2/x.txt"]);
+}
+
+fn rerun_replaces_its_rows_and_the_table_marks_failures(user: &Member) {
+    write(user, "grid/all.csv", "seed,rate\n1,low\n2,low\n3,low\n");
+    write(user, "grid/again.csv", "rate,seed\nlow,2\n");
+    let script = "echo >old.txt; [ $1 = 1 ] || { echo typo >&2; exit 3; }; echo loss; echo -0.$1";
+    write(user, "grid/fit.sh", script);
+    let run = |table: &str| {
+        format!(
+            "cd grid; mesh30k run --name {table} --project --each {table}.csv --out results -- sh \
+             fit.sh {{seed}}"
+        )
+    };
+
+    let first = exits(user, 3, &run("all"), &["each of 2 parts"]);
+    assert_eq!(first.stderr.matches("typo").count(), 2, "{first:?}");
+    assert_eq!(
+        exits(user, 3, "mesh30k task result all --table", &[]).stdout,
+        "seed,rate,state,loss,error\n1,low,done,-0.1,\n2,low,failed,,exited with code 3\n\
+         3,low,failed,,exited with code 3\n"
+    );
+
+    write(user, "grid/fit.sh", "echo >new.txt");
+    let second = exits(user, 0, &run("again"), &["saved 1 file"]);
+    assert_eq!(second.stderr.lines().count(), 1, "{second:?}");
+    assert_eq!(
+        ok(user, "cd grid/results; echo */* .failed/*/*"),
+        "part-rate=low,seed=1/old.txt part-rate=low,seed=2/new.txt \
+         .failed/part-rate=low,seed=3/old.txt"
+    );
 }
 
 fn collector_takes_over_when_the_terminal_closes(user: &Member) {

@@ -1,0 +1,181 @@
+//! Collects the parts of a table in any order, and writes them as CSV in the order of the parts.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::FileExt as _;
+
+use anyhow::{Context as _, Result};
+use mesh30k_ledger::types::Hash;
+use serde::{Deserialize, Serialize};
+
+use super::columns::Columns;
+use super::stdout::{Parser, is_number};
+
+/// What the table says about a part, apart from its stdout.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Part {
+    pub(super) index: u32,
+    pub(super) values: Vec<String>,
+    pub(super) state: String,
+    /// Empty if there is none.
+    pub(super) error: String,
+}
+
+/// A part in the temporary file.
+#[derive(Serialize, Deserialize)]
+struct Spooled {
+    part: Part,
+    text: String,
+    /// The cells of each row, by the id of their column.
+    rows: Vec<BTreeMap<usize, String>>,
+}
+
+pub(super) struct Sheet {
+    /// The names of the parts' values.
+    inputs: Vec<String>,
+    parser: Parser,
+    columns: Columns,
+    spool: File,
+    spool_bytes: u64,
+    /// The offset and the length of each part in `spool`.
+    spans: BTreeMap<u32, (u64, usize)>,
+    /// The hashes of the parts' texts and headers. A text that is another part's header is a table
+    /// without rows.
+    texts: BTreeSet<Hash>,
+    headers: BTreeSet<Hash>,
+    has_errors: bool,
+}
+
+impl Sheet {
+    pub(super) fn new(inputs: Vec<String>) -> Result<Self> {
+        Ok(Self {
+            inputs,
+            parser: Parser::new()?,
+            columns: Columns::default(),
+            spool: tempfile::tempfile().context("cannot create a temporary file; set TMPDIR")?,
+            spool_bytes: 0,
+            spans: BTreeMap::new(),
+            texts: BTreeSet::new(),
+            headers: BTreeSet::new(),
+            has_errors: false,
+        })
+    }
+
+    pub(super) fn add(&mut self, part: Part, stdout: &str) -> Result<()> {
+        let parsed = self.parser.parse(stdout);
+        let ids = self.columns.ids(part.index, &parsed.names, &self.inputs)?;
+        let mut rows = Vec::new();
+        for cells in parsed.rows {
+            let cells = cells
+                .into_iter()
+                .map(|(position, cell)| (ids[position], cell));
+            let row = BTreeMap::from_iter(cells);
+            for (id, cell) in &row {
+                self.columns.note_cell(*id, cell, &part.values);
+            }
+            rows.push(row);
+        }
+
+        if !parsed.text.is_empty() {
+            self.texts.insert(hash(parsed.text));
+        }
+        self.headers.extend(parsed.header.map(hash));
+        self.has_errors |= !part.error.is_empty();
+
+        let index = part.index;
+        let text = parsed.text.to_owned();
+        let bytes = serde_json::to_vec(&Spooled { part, text, rows })?;
+        self.spool
+            .write_all(&bytes)
+            .context("cannot write a temporary file; set TMPDIR")?;
+        self.spans.insert(index, (self.spool_bytes, bytes.len()));
+        self.spool_bytes += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Writes the values, `state`, the output columns, `output` and `error`. The last two are left
+    /// out if they are empty.
+    pub(super) fn write(&self, out: impl Write) -> Result<()> {
+        let has_text = !self.texts.is_subset(&self.headers);
+        let mut header = self.inputs.clone();
+        header.push(self.own_heading("state"));
+        let outputs_at = header.len();
+        if has_text {
+            header.push(self.own_heading("output"));
+        }
+        if self.has_errors {
+            header.push(self.own_heading("error"));
+        }
+        let (ids, headings): (Vec<_>, Vec<_>) = self.columns.headings(&header).into_iter().unzip();
+        header.splice(outputs_at..outputs_at, headings);
+
+        let mut writer = csv::Writer::from_writer(out);
+        write_row(&mut writer, header.iter().map(String::as_str))?;
+        for (offset, length) in self.spans.values() {
+            let Spooled { part, text, rows } = self.read(*offset, *length)?;
+
+            // The text may be long, so only the part's first row has it.
+            let mut text = text.as_str();
+            for row in rows {
+                let values = part.values.iter().chain([&part.state]).map(String::as_str);
+                let outputs = ids.iter().map(|id| row.get(id).map_or("", String::as_str));
+                let cells = values
+                    .chain(outputs)
+                    .chain(has_text.then_some(std::mem::take(&mut text)))
+                    .chain(self.has_errors.then_some(part.error.as_str()));
+                write_row(&mut writer, cells)?;
+            }
+        }
+        Ok(writer.flush()?)
+    }
+
+    /// Reads a part back, with at least one row.
+    fn read(&self, offset: u64, length: usize) -> Result<Spooled> {
+        let mut bytes = vec![0; length];
+        self.spool.read_exact_at(&mut bytes, offset)?;
+        let mut spooled: Spooled = serde_json::from_slice(&bytes)?;
+
+        if spooled.rows.is_empty() {
+            spooled.rows.push(BTreeMap::new());
+        }
+        if self.headers.contains(&hash(&spooled.text)) {
+            spooled.text.clear();
+        }
+        Ok(spooled)
+    }
+
+    /// Returns the heading of a column that this command adds. The sweep's columns keep theirs.
+    fn own_heading(&self, name: &str) -> String {
+        let mut heading = name.to_owned();
+        while self.inputs.contains(&heading) {
+            heading.insert_str(0, "part.");
+        }
+        heading
+    }
+}
+
+fn hash(text: &str) -> Hash {
+    Hash::of(text.as_bytes())
+}
+
+fn write_row<'a>(
+    writer: &mut csv::Writer<impl Write>,
+    cells: impl Iterator<Item = &'a str>,
+) -> csv::Result<()> {
+    for cell in cells {
+        writer.write_field(without_formula(cell).as_bytes())?;
+    }
+    writer.write_record(None::<&[u8]>)
+}
+
+/// Prevents CSV injection: a cell that a spreadsheet would evaluate gets a leading `'`.
+fn without_formula(cell: &str) -> Cow<'_, str> {
+    let start = cell.trim_start();
+    if start.starts_with(['=', '+', '-', '@']) && !is_number(start) {
+        Cow::Owned(format!("'{cell}"))
+    } else {
+        Cow::Borrowed(cell)
+    }
+}
