@@ -1,15 +1,10 @@
 //! `mesh30k run`: submits a task and prints its output. The `task` module implements the steps.
 
-use std::env;
-use std::os::unix::process::CommandExt as _;
-use std::process::Command;
-
 use anyhow::Result;
 use clap::Args;
 
 use super::task::request::Request;
 use super::task::run::{like_program, run};
-use crate::exit::ExitCode;
 use crate::render::Output;
 use crate::session::Session;
 
@@ -42,6 +37,10 @@ pub(crate) struct Run {
 }
 
 impl Run {
+    pub(crate) fn into_request(self) -> Request {
+        self.request
+    }
+
     pub(crate) fn run(mut self, session: &Session) -> Result<Output> {
         like_program(|| {
             self.request.infer_environment()?;
@@ -50,13 +49,7 @@ impl Run {
             let (client, id) = task.handle();
 
             let code = run(session, task)?;
-            let has_failed = code != 0 && code != ExitCode::Interrupted as u8;
-            if has_failed && unsent.follow_up(&client, &id)? {
-                // A new process has none of the first run's signal handlers and listeners.
-                let mut again = Command::new(env::current_exe()?);
-                return Err(again.args(crate::ARGUMENTS.iter().skip(1)).exec().into());
-            }
-            Ok(code)
+            unsent.conclude(&client, &id, code)
         })
     }
 }

@@ -155,7 +155,11 @@ impl ApiClient {
     }
 
     /// Records the secrets that a task has after a retry with new code.
-    pub(crate) fn record_secrets_via(&self, id: Hash, names: Vec<String>) -> Result<(), ClientError> {
+    pub(crate) fn record_secrets_via(
+        &self,
+        id: Hash,
+        names: Vec<String>,
+    ) -> Result<(), ClientError> {
         let Some(via) = &self.via else { return Ok(()) };
         let mut record = via.read(id)?;
         record.secret_names = names;

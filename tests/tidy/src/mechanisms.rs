@@ -35,6 +35,10 @@ const MECHANISMS: &[Mechanism] = &[
         exemptions: &[
             ("cli/src/files.rs", "writes to a pipe or a terminal"),
             (
+                "cli/src/cmd/task/record/files.rs",
+                "lists the user's result files, in their directory",
+            ),
+            (
                 "consensus/src/finality/sign_file.rs",
                 "stores a validator's sign-log, below the node's crates",
             ),

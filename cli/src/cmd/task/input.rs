@@ -249,7 +249,10 @@ impl Input {
             Renewal::Nothing
         } else if self.each_dir().is_some() || self.file().is_some_and(Path::is_file) {
             return Renewal::FilesAndStdin;
-        } else if self.file().is_some_and(|file| !file.exists() && !file.starts_with("/dev")) {
+        } else if self
+            .file()
+            .is_some_and(|file| !file.exists() && !file.starts_with("/dev"))
+        {
             // Reading it reports the missing file.
             return Renewal::FilesAndStdin;
         } else {
@@ -387,7 +390,10 @@ impl Input {
                     None => error,
                 })?;
 
-                if let Some(file) = self.file().filter(|file| file.is_file() && kind != Kind::Agent) {
+                if let Some(file) = self
+                    .file()
+                    .filter(|file| file.is_file() && kind != Kind::Agent)
+                {
                     sent.add_content(file, blob_ref(file)?);
                 }
 
@@ -408,7 +414,13 @@ impl Input {
         }
     }
 
-    fn store_whole(&self, client: &ApiClient, division: &Division, kind: Kind, sent: &mut SentFiles) -> Result<BlobRef> {
+    fn store_whole(
+        &self,
+        client: &ApiClient,
+        division: &Division,
+        kind: Kind,
+        sent: &mut SentFiles,
+    ) -> Result<BlobRef> {
         match self.file() {
             Some(file) if file.is_file() => {
                 let content = client.put_blob_file(file)?;

@@ -78,7 +78,7 @@ impl HigherLimits {
     }
 
     /// Says how to run the failed parts of the task with the short id `id` again.
-    pub(super) fn advice(&self, id: &str) -> String {
+    pub(super) fn advice(&self, id: &str, is_native: bool) -> String {
         let size = |bytes: u64| in_whole_units(bytes, &[(1 << 20, "MiB"), (1 << 30, "GiB")]);
         let span = |ms: u64| in_whole_units(ms, &[(1_000, "s"), (60_000, "m"), (3_600_000, "h")]);
 
@@ -94,9 +94,14 @@ impl HigherLimits {
         ];
         let options: String = options.into_iter().flatten().collect();
 
+        let after_change = if is_native {
+            "add --current"
+        } else {
+            "start a new task"
+        };
         format!(
             "`mesh30k task retry --failed {id}{options}` runs the failed parts again, with the \
-             same files. After a change to those, start a new task."
+             same files. After a change to those, {after_change}."
         )
     }
 }
@@ -126,7 +131,7 @@ mod tests {
         higher.add(&Exit::Code(1), Some(request));
         assert!(
             higher
-                .advice("ab")
+                .advice("ab", true)
                 .starts_with("`mesh30k task retry --failed ab` ")
         );
         for exit in [
@@ -140,7 +145,7 @@ mod tests {
         }
         assert!(
             higher
-                .advice("ab")
+                .advice("ab", true)
                 .contains("ab --memory 16GiB --time 90m` ")
         );
     }

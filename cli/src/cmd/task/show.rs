@@ -3,8 +3,10 @@
 //! The command first fetches a [`TaskView`], and then renders it without further requests.
 
 mod choice;
+mod code;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
@@ -20,10 +22,14 @@ use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{count, from_now, grouped, millis, or_dash, percent, utc};
 use mesh30k_text::CommandLine;
 use mesh30k_types::native::ResourceRequest;
+use serde_json::{Value, json};
 
+use super::delivery::destination::results_dir;
 use super::delivery::failures::Tail;
 use super::delivery::{group, progress};
 use super::limits::HigherLimits;
+use super::record::Record;
+use super::record::revision::{self, Revision};
 use super::report::{self, is_free, part_label};
 use super::{TaskId, via};
 use crate::member_names::MemberNames;
@@ -45,7 +51,7 @@ const QUEUED_ROWS_MAX: usize = 3;
 pub(crate) struct Show {
     #[command(flatten)]
     task: TaskId,
-    /// Also show every step of every part, and the sources of the carbon estimate.
+    /// Also show every step of every part, all changed files and packages, and the sources of the carbon estimate.
     #[arg(long, short)]
     verbose: bool,
 }
@@ -60,6 +66,7 @@ struct TaskView {
     /// The last lines of stderr of some failed parts.
     errors: BTreeMap<u32, Vec<String>>,
     timeline: Vec<TimelineEntry>,
+    revisions: Vec<Revision>,
     names: MemberNames,
     user: Option<String>,
     via: Option<String>,
@@ -76,7 +83,8 @@ impl Show {
         let mut out = Output::lazy({
             let client = client.clone();
             let task = task.clone();
-            move || report::whole(&client, &task)
+            let session = session.clone();
+            move || with_record(&session, &client, &task)
         });
         let session = session.clone();
         out.lazy_text(move |out| {
@@ -85,6 +93,20 @@ impl Show {
         });
         Ok(out)
     }
+}
+
+/// Returns the task as JSON, with its record and the text of the record's patches.
+fn with_record(session: &Session, client: &ApiClient, task: &TaskStatus) -> Result<Value> {
+    let own_dir = || Some(results_dir()?.join(task.id.short()));
+    let dir = task.output_dir.as_ref().map(PathBuf::from).or_else(own_dir);
+    let record = Record::fetch(client, task, &MemberNames::of(session), dir.as_deref())?;
+    let revisions = record.iter().flat_map(|record| &record.revisions);
+    let patches = revisions.filter_map(|it| Some((it.patch.as_ref()?, &it.patch_text)));
+
+    let mut report = report::whole(client, task)?;
+    report["patches"] = json!(BTreeMap::from_iter(patches));
+    report["record"] = json!(record);
+    Ok(report)
 }
 
 impl TaskView {
@@ -128,6 +150,7 @@ impl TaskView {
             } else {
                 Vec::new()
             },
+            revisions: revision::fetch(client, &task)?,
             names: MemberNames::of(session),
             user: task.token.map(|token| session.token_label(token)),
             via: via::name(session, client),
@@ -139,6 +162,14 @@ impl TaskView {
 
     fn render(&self, out: &mut Output, is_verbose: bool) {
         self.write_fields(out, self.summary());
+        let is_revised = self.revisions.len() > 1;
+        for revision in &self.revisions {
+            let fields = code::fields(revision, is_revised, is_verbose);
+            if fields.iter().any(|(_, value)| value.is_some()) {
+                out.line("");
+                self.write_fields(out, fields);
+            }
+        }
         if self.task.parts > 0 {
             self.write_parts(out);
             self.write_failures(out);
@@ -236,7 +267,10 @@ impl TaskView {
                 Some(self.names.replace_in(&report::program(&self.task))),
             );
         }
-        let command = CommandLine::of(&self.overview.command).to_string();
+        let command = match self.revisions.last() {
+            Some(revision) => revision.redacted(&self.overview.command).to_string(),
+            None => CommandLine::of(&self.overview.command).to_string(),
+        };
         let scope = if self.task.parts > 1 {
             "  # part 0"
         } else {
@@ -385,6 +419,10 @@ impl TaskView {
                 row.finished_result()
                     .map(|result| result.exit.code().to_string()),
             ),
+            (
+                "revision",
+                (self.revisions.len() > 1).then(|| row.revision.to_string()),
+            ),
             ("node", node),
             ("time", time),
             (
@@ -454,7 +492,7 @@ impl TaskView {
         }
 
         if task.group.is_none() && task.parts_failed > 0 && task.state.has_ended() {
-            out.hint(higher_limits.advice(&task.id.short()));
+            out.hint(higher_limits.advice(&task.id.short(), task.resources.is_some()));
         }
     }
 

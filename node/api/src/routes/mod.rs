@@ -172,6 +172,9 @@ routes! {
     /// Let the node evict outputs that the client has stored
     ACKNOWLEDGE_PARTS: POST "/v1/tasks/{id}/acknowledge", StageJobs + via,
         at Text, with tasks::AcknowledgeRequest => tasks::TaskStatus;
+    /// Get the command, the commit, the changes and the packages of one revision of a task's code
+    TASK_REVISION: GET "/v1/tasks/{id}/revision", StageJobs + via,
+        at Text, query tasks::RevisionParams => tasks::RevisionAnswer;
     /// Get a task's timeline, oldest first
     TASK_TIMELINE: GET "/v1/tasks/{id}/timeline", FollowWork + via,
         at Text => Vec<tasks::TimelineEntry>;

@@ -21,6 +21,13 @@ pub fn repository_top(dir: &Path) -> PathBuf {
         .to_owned()
 }
 
+/// Returns those of the canonical `files` that the ignore rules of the project in `top` match.
+pub fn ignored_files<'a>(top: &Path, files: impl Iterator<Item = &'a Path>) -> BTreeSet<PathBuf> {
+    let mut git = Git::new(top);
+    let ignored = files.filter(|file| git.ignores(file, false));
+    ignored.map(Path::to_owned).collect()
+}
+
 /// The tracked files and the ignore rules of a project, and of the repositories inside it. All paths are canonical.
 pub(super) struct Git {
     /// The top of the repository, or else the project's directory.

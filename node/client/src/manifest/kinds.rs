@@ -19,6 +19,9 @@ const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_c
 const CACHE_TAG: &str = "CACHEDIR.TAG";
 /// Version control, test environments, and the replaced or incomplete results of earlier tasks.
 const TOOL_DIRS: &str = ".hg .svn .jj .tox .nox .pixi .failed .stopped .replaced";
+/// The directory in which the CLI saves the records of tasks, beside their results. No program
+/// misses it, so it counts as a cache.
+pub const RECORDS_DIR: &str = ".mesh30k-records";
 const REPOSITORY: &str = ".git";
 /// A larger file is not searched for a private key.
 const KEY_BYTES_MAX: u64 = 16 << 10;
@@ -54,7 +57,8 @@ pub(super) fn local_state(path: &Path, is_dir: bool) -> Option<Reason> {
     let is_among = |names: &str| names.split(' ').any(|name| path.ends_with(name));
     if is_among(TOOL_DIRS) || is_dir && is_environment(path) {
         Some(Reason::Tool)
-    } else if is_among(CACHES) || is_dir && path.join(CACHE_TAG).is_file() {
+    } else if is_among(CACHES) || is_among(RECORDS_DIR) || is_dir && path.join(CACHE_TAG).is_file()
+    {
         Some(Reason::Cache)
     } else {
         None

@@ -21,8 +21,8 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use self::git::Git;
-pub use self::git::repository_top;
-pub use self::kinds::{first_omitted, is_environment, is_local_state, is_secret};
+pub use self::git::{ignored_files, repository_top};
+pub use self::kinds::{RECORDS_DIR, first_omitted, is_environment, is_local_state, is_secret};
 pub use self::placeholders::{Omitted, Placeholder, Placeholders, TooManyPlaceholders};
 use crate::ClientError;
 use crate::blobs::{Candidate, Directory, LocalTree, Selection, file_error};

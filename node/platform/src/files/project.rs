@@ -92,8 +92,9 @@ pub fn tracked_files(dir: &Path) -> Option<Vec<PathBuf>> {
     git_paths(dir, &["ls-files", "-z"], 0)
 }
 
-/// Returns the paths that a git command prints, or `None` if it fails.
-pub fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Option<Vec<PathBuf>> {
+/// Returns a git command for a repository that may be hostile. The caller must not let it read the
+/// working tree through the repository's filters, as `git status` and `git diff` do.
+pub fn git_command(repository: &Path, args: &[&str]) -> Command {
     let mut git = Command::new("git");
     // Stop the repository's configuration from running programs: a file system monitor, hooks, or
     // the transports with which a partial clone fetches missing objects.
@@ -108,8 +109,15 @@ pub fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Option<Vec<
     git.env_remove("GIT_DIR")
         .env_remove("GIT_WORK_TREE")
         .env_remove("GIT_INDEX_FILE");
+    git
+}
 
-    let output = git.output().ok().filter(|output| output.status.success())?;
+/// Returns the paths that a git command prints, or `None` if it fails.
+pub fn git_paths(repository: &Path, args: &[&str], separator: u8) -> Option<Vec<PathBuf>> {
+    let output = git_command(repository, args)
+        .output()
+        .ok()
+        .filter(|output| output.status.success())?;
     let names = output
         .stdout
         .split(|byte| *byte == separator)

@@ -26,7 +26,7 @@ use mesh30k_api::resources::Resources;
 use mesh30k_api::routes;
 use mesh30k_api::tasks::{
     AgentQuery, CancelRequest, ChangeParams, Program, ProofRow, QuotesAnswer, RetryRequest,
-    TaskSpec, TaskStatus, TimelineEntry,
+    RevisionAnswer, RevisionParams, TaskSpec, TaskStatus, TimelineEntry,
 };
 use mesh30k_api::wait::Wait;
 use mesh30k_ledger::types::Skill;
@@ -75,6 +75,7 @@ pub(super) fn routes() -> Routes {
         .route(routes::PART_FILE, parts::file)
         .undescribed(routes::OPEN_TUNNEL.route(), tunnel::open)
         .route(routes::ACKNOWLEDGE_PARTS, parts::acknowledge)
+        .route(routes::TASK_REVISION, revision)
         .route(routes::TASK_TIMELINE, timeline)
         .route(routes::CANCEL_TASK, cancel)
         .route(routes::RETRY_TASK, retry)
@@ -169,6 +170,15 @@ async fn show(
     Ok(Json(history.status(&id)?))
 }
 
+async fn revision(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Segment(id): Segment<String>,
+    Params(RevisionParams { number }): Params<RevisionParams>,
+) -> Answer<RevisionAnswer> {
+    Ok(Json(find(&state, caller, &id)?.revision(number).await?))
+}
+
 async fn timeline(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -194,7 +204,7 @@ async fn retry(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Segment(id): Segment<String>,
-    Body(request): Body<RetryRequest>,
+    Body(request): Body<RetryRequest, SPEC_BYTES_MAX>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
     let request = match caller {
@@ -207,6 +217,12 @@ async fn retry(
     if !caller.may_enter_jobs_of(task.submitter()) && !request.secrets.is_empty() {
         return Err(ApiError::conflict(
             "the task needs secrets, so only the person who submitted it can retry it",
+        ));
+    }
+    // The code would run in that person's name, with their caches and their models.
+    if !caller.may_enter_jobs_of(task.submitter()) && request.code.is_some() {
+        return Err(ApiError::conflict(
+            "only the person who submitted a task can give it new code",
         ));
     }
     // Detach the retry. If a disconnect cancelled it halfway, its secrets would stay stored for a

@@ -16,7 +16,7 @@ use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_types::caller::Payer;
 
 use crate::backlog::Weight;
-use crate::record::{Submission, TaskRecord};
+use crate::record::{Revision, Submission, TaskRecord};
 use crate::spec::TaskSpec;
 use crate::status::TaskState;
 
@@ -164,6 +164,15 @@ fn is_recent(record: &TaskRecord, now: TimeMs) -> bool {
 impl Retained {
     /// Describes a task. `now` is the wall-clock time.
     pub fn of(submission: &Submission, size: Size, record: &TaskRecord, now: TimeMs) -> Self {
+        // New code may have changed the size of the submission too.
+        let size = match record.revisions() {
+            [] | [_] => size,
+            revisions => {
+                let bytes = revisions.iter().map(Revision::memory_bytes);
+                let history = Size::of_bytes(bytes.fold(0, usize::saturating_add));
+                Size::of(&submission.spec).plus(history)
+            }
+        };
         Self {
             id: submission.spec.id,
             payer: submission.submitter.payer(),
@@ -182,6 +191,21 @@ impl Size {
             tasks: 1,
             parts: spec.parts.len(),
             bytes: Weight::memory_bytes(spec),
+        }
+    }
+
+    /// Returns at least what a task grows by if it is revised to `spec`.
+    pub fn of_revision(spec: &TaskSpec) -> Self {
+        Self {
+            bytes: Weight::memory_bytes(spec),
+            ..Self::default()
+        }
+    }
+
+    fn of_bytes(bytes: usize) -> Self {
+        Self {
+            bytes: bytes as u64,
+            ..Self::default()
         }
     }
 

@@ -35,7 +35,7 @@ use self::effects::{Completion, NodeEffects, Step};
 use self::surveys::Surveys;
 use super::backlog::{Admission, HeldTurn};
 use super::shared_task::SharedTask;
-use super::storage::retention::keep_inputs_for_retry;
+use super::storage::retention::{keep_inputs_for_retry, provenance_of};
 use super::storage::stored_task::StoredTask;
 use super::submission::read_listings;
 use crate::services::{blocking, now};
@@ -84,7 +84,8 @@ pub(super) async fn drive(shared: SharedTask, mut admission: Admission, turn: Op
 
 /// Protects the files that a retry, a conflict or a dependent task will need.
 async fn keep_files(shared: &SharedTask) {
-    if is_recent_failure(&shared.task.record(), now()) {
+    let has_provenance = !provenance_of(&shared.task.record()).is_empty();
+    if has_provenance || is_recent_failure(&shared.task.record(), now()) {
         let SharedTask { context, task } = shared.clone();
         let keep = move || keep_inputs_for_retry(&context.services.blobs, [&*task]);
         let submission = &shared.task.submission();

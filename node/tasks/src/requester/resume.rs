@@ -55,8 +55,14 @@ pub(super) fn protect_blobs<'a>(
 pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) {
     let stored = &task.0.task;
     let submission = &stored.submission();
-    for (part, result) in stored.record().results() {
-        task.0.remember(part, result);
+    {
+        // The cache keys are those of the latest revision.
+        let record = stored.record();
+        for (part, result) in record.results() {
+            if record.revision_of(part) == record.latest_revision() {
+                task.0.remember(part, result);
+            }
+        }
     }
 
     let is_settled = stored.record().is_settled();

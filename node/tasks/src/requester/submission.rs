@@ -377,6 +377,7 @@ pub(super) fn inputs_of(
     spec: &TaskSpec,
 ) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
     let mut files: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
+    files.extend(spec.options.origin.as_ref().and_then(|origin| origin.files));
     if let Program::Native(program) = &spec.program {
         files.extend(
             program

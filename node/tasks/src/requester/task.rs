@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use mesh30k_api::tasks::{ProofRow, RetryRequest};
 use mesh30k_blobs::BlobLease;
-use mesh30k_ledger::types::{TimeMs, Uftns};
+use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
 use mesh30k_tasks_core::record::{Event, PartState, Submission};
+use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::spec::secrets::Secrets;
-use mesh30k_tasks_core::spec::{NewLimits, Program, check_mandate};
+use mesh30k_tasks_core::spec::{NewCode, NewLimits, Program, SpecError, TaskSpec, check_mandate};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 use mesh30k_types::caller::Caller;
+use mesh30k_types::checkpoint::CheckpointChoice;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Requirements, ResourceRequest};
 use tracing::Instrument as _;
@@ -29,6 +31,7 @@ use super::storage::queue_state::QueueState;
 use super::storage::stored_task::{QUIET_MS, StoredTask};
 use super::submission::token_rights::{check_retry, lease_own_inputs};
 use super::submission::{read_listings, sync_inputs};
+use crate::executor::check_task_listings;
 use crate::services::blocking;
 
 /// How long a retry waits for the payments of the earlier run. It is shorter than the client's
@@ -43,6 +46,12 @@ pub struct Task(pub(super) SharedTask);
 impl Task {
     pub fn status(&self) -> TaskStatus {
         self.0.task.status()
+    }
+
+    /// Returns the outcome of [`Self::status`], which is cheaper than the whole status.
+    pub(crate) fn outcome(&self) -> TaskState {
+        let outcome = self.0.task.record().outcome();
+        self.0.task.shown(outcome)
     }
 
     pub fn submitter(&self) -> Caller {
@@ -259,6 +268,8 @@ impl Task {
             failed,
             from_checkpoint,
             limits,
+            excluded_hosts,
+            code,
             secrets,
         }: RetryRequest,
         caller: Caller,
@@ -280,6 +291,8 @@ impl Task {
             &task.submission(),
             max_cost_uftns.is_some() || mandate.is_some(),
         )?;
+
+        self.check_exclusion(&excluded_hosts)?;
 
         if let Some(mandate) = &mandate {
             check_mandate(mandate).map_err(|error| TaskError::Invalid(error.to_string()))?;
@@ -308,24 +321,39 @@ impl Task {
             ));
         }
 
+        // From here on, `submission` is the task as it will run.
+        let known_revision = task.record().latest_revision();
+        let mut submission = task.submission();
+        let revised = match code {
+            Some(code) => Some(self.revise(code, from_checkpoint, &secrets)?),
+            None => None,
+        };
+        if let Some(event) = &revised {
+            submission.amend(event);
+            self.check_revised(&submission).await?;
+        }
+
         let inherited = self.lease_inherited().await?;
         let inputs = lease_own_inputs(
             &self.0.context,
             self.submitter(),
-            &task.submission().spec,
+            &submission.spec,
             &inherited,
         )
         .await?;
         let inputs = sync_inputs(&self.0.context, inputs).await?;
-        let admission = self.0.context.backlog.admit(&task.submission(), inputs)?;
+        let admission = self.0.context.backlog.admit(&submission, inputs)?;
 
         // Another retry may have started during the waits above, so check again under the lock.
         let _retrying = task.retrying.lock().await;
         let status = self.status();
         let resources = changed_resources(&task.submission().spec.program, limits)?;
         let failed = failed || task.submission().agents.is_some();
+        let is_outdated = task.record().latest_revision() != known_revision;
         match status.state {
-            _ if !status.is_settled => return conflict("the task is already being retried"),
+            _ if !status.is_settled || is_outdated => {
+                return conflict("the task is already being retried");
+            }
             TaskState::Done if status.parts_failed == 0 => {
                 return conflict(
                     "every part has its result; to run the program again, use \
@@ -340,15 +368,24 @@ impl Task {
             }
             _ => {}
         }
-        let choices = task.record().choose_checkpoints(from_checkpoint, failed);
+        // With new code, the choice also covers the failed parts that only a later retry runs.
+        let choices = task
+            .record()
+            .choose_checkpoints(from_checkpoint, failed || revised.is_some());
         let choices = choices.map_err(|refusal| TaskError::Conflict(refusal.detail))?;
-        self.renew_secrets(secrets).await?;
+        self.renew_secrets(&submission.spec, secrets).await?;
 
         for choice in choices {
             task.log(choice);
         }
+        if let Some(event) = revised {
+            task.log(event);
+        }
         if let Some(resources) = resources {
             task.log(Event::LimitsChanged(resources));
+        }
+        if !excluded_hosts.is_empty() {
+            task.log(Event::HostsExcluded(excluded_hosts));
         }
         if caller == Caller::Login {
             task.log(Event::RetriedByLogin);
@@ -369,6 +406,81 @@ impl Task {
                  with `mesh30k doctor`"
             ))
         })
+    }
+
+    /// Returns the event that gives the task new code.
+    fn revise(
+        &self,
+        mut code: Box<NewCode>,
+        from_checkpoint: Option<CheckpointChoice>,
+        secrets: &Secrets,
+    ) -> Result<Event, TaskError> {
+        let task = &self.0.task;
+        let submission = task.submission();
+        code.check(&submission.spec)
+            .map_err(|error| TaskError::Invalid(error.to_string()))?;
+        let checked = task.record().check_revision(&code, from_checkpoint);
+        checked.map_err(|refusal| TaskError::Conflict(refusal.detail))?;
+
+        // Inherited files may be among a part's mounts, which hides whether those have changed.
+        let inherited = task.inherited_tree();
+        if inherited.is_none() {
+            code.drop_unchanged(&submission.spec);
+        }
+
+        let mut secret_names = secrets.clone();
+        drop(secret_names.take_values());
+        Ok(Event::Revised {
+            code,
+            secret_names,
+            inherited,
+        })
+    }
+
+    /// Applies the limits of a submission to a task with new code.
+    async fn check_revised(&self, submission: &Submission) -> Result<(), TaskError> {
+        let spec = &submission.spec;
+        let secrets = &spec.options.secrets;
+        let checked = secrets.check().map_err(Into::into);
+        checked
+            .and_then(|()| spec.check_parts(secrets))
+            .map_err(|error| TaskError::Invalid(error.to_string()))?;
+        if submission.submitter.has_owner_rights() {
+            return Ok(());
+        }
+
+        check_task_listings(spec.program.mounts(), &spec.parts)
+            .map_err(|refusal| TaskError::Invalid(refusal.detail))?;
+        match self.0.context.tasks.upgrade() {
+            Some(tasks) => {
+                let size = Size::of_revision(spec);
+                tasks.make_room(submission.submitter, size).await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the hosts that a retry excludes. No later retry can allow them again, so one must
+    /// remain.
+    fn check_exclusion(&self, hosts: &[NodeId]) -> Result<(), TaskError> {
+        if hosts.is_empty() {
+            return Ok(());
+        }
+        let mut options = self.submission().spec.options.clone();
+        if options.all {
+            return Err(TaskError::Invalid(
+                "each part of a task with --all has its own host; remove --exclude-host".to_owned(),
+            ));
+        }
+
+        options.exclude(hosts);
+        let roster = self.0.context.services.ledger.reader().roster();
+        let checked = if roster.nodes.keys().any(|host| options.allows(*host)) {
+            options.check_lengths()
+        } else {
+            Err(SpecError::NoHostLeft)
+        };
+        checked.map_err(|error| TaskError::Invalid(error.to_string()))
     }
 
     /// Leases the inherited files. They are the submitter's own, although it has not uploaded them.
@@ -399,18 +511,16 @@ impl Task {
     }
 
     /// Stores the secrets of a retry.
-    async fn renew_secrets(&self, secrets: Secrets) -> Result<(), TaskError> {
+    async fn renew_secrets(&self, spec: &TaskSpec, secrets: Secrets) -> Result<(), TaskError> {
         let task = &self.0.task;
-        let needed = task.submission().spec.options.secrets.names();
+        let needed = spec.options.secrets.names();
         let given = secrets.names();
         if given != needed {
             return Err(TaskError::Invalid(format!(
                 "the task needs the secrets {needed:?}, but the retry has {given:?}"
             )));
         }
-        task.submission()
-            .spec
-            .check_parts(&secrets)
+        spec.check_parts(&secrets)
             .map_err(|error| TaskError::Invalid(error.to_string()))?;
 
         let file = task.secret_file.clone();

@@ -63,7 +63,7 @@ fn outputs_neither_collide_nor_become_inputs(user: &Member) {
     assert_eq!(
         ok(
             user,
-            &format!("{convert}; {convert}; find clips/small -type f")
+            &format!("{convert}; {convert}; find clips/small/* -type f")
         ),
         "clips/small/a.mp4"
     );

@@ -3,6 +3,7 @@
 mod batch;
 mod callers;
 mod checkpoints;
+mod control;
 mod displacement;
 mod failures;
 mod host_data;
@@ -13,6 +14,7 @@ mod notebooks;
 mod placement;
 mod ranks;
 mod real_programs;
+mod records;
 mod soak;
 pub(crate) mod tunnels;
 pub(crate) mod via;

@@ -34,7 +34,7 @@ $run --each videos/ -- ffmpeg -i {} -threads 1 out/{name}.mp4
 $run --each videos/ -- sh -c 'xz -T1 >\"out/$1.xz\"' sh {name}
 $run --environment requirements.txt --array 1-20 -- python simulate.py --seed {index}
 $run --mount src/ -- make -C src
-diff -r local mesh
+diff -r -x .mesh30k-records local mesh
 mesh/answer";
 
 #[test]

@@ -108,6 +108,7 @@ fn parts_finish_while_their_submitter_is_off() {
         ),
         "7"
     );
+    retries_only_the_laptops_own_command(&laptop);
     check_rights(&laptop, &server);
 
     ok(&server, "mesh30k node token revoke laptop");
@@ -124,6 +125,18 @@ fn parts_finish_while_their_submitter_is_off() {
         "mesh30k task list",
         &["missing from this list", "server: it is offline"],
     );
+}
+
+/// The server could report any command, and so choose which files the laptop sends.
+fn retries_only_the_laptops_own_command(laptop: &Member) {
+    let run = "echo exit 3 >fit.sh; mesh30k run --via server --name fit -- sh fit.sh";
+    exits(laptop, 3, run, &[]);
+    let retry = "mesh30k task retry fit --failed --current";
+    exits(laptop, 4, &format!("echo exit 4 >fit.sh; {retry}"), &[]);
+
+    let forget = "sed -i s/commands/other/ $(find ~ -path '*/via.d/*' -type f)";
+    let script = format!("{forget}; {retry}");
+    exits(laptop, MESH_FAILED, &script, &["must not choose"]);
 }
 
 /// The laptop's owner has only the rights of a token on the server, and the laptop's other users

@@ -27,7 +27,7 @@ RESULTS = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share", 
 TASK_DIRECTORY = r"^mesh30k-results/\w+/"
 JOB_HOME = TASK_DIRECTORY + r"(\.failed/part-0/)?job-home/"
 # These differ between two local runs, too.
-TOOL_STATE = {".git", ".venv", "__pycache__", ".pytest_cache", ".snakemake"}
+TOOL_STATE = {".git", ".venv", "__pycache__", ".pytest_cache", ".snakemake", ".mesh30k-records"}
 COMMIT = "git init -q; git add -A; git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; git tag v1"
 
 

@@ -294,7 +294,8 @@ impl Destination {
     pub(super) fn record_dir(&mut self) -> Option<&mut OutputDir> {
         let is_project = self.out.as_ref().is_some_and(|it| it.projects.is_project());
         let mut dirs = self.dirs.iter_mut();
-        let (_, dir) = dirs.find(|(place, dir)| **place != Place::Out || !is_project || dir.has_saved())?;
+        let (_, dir) =
+            dirs.find(|(place, dir)| **place != Place::Out || !is_project || dir.has_saved())?;
         Some(dir)
     }
 

@@ -624,7 +624,9 @@ impl OutputDir {
                     safe
                 }
             }
-            Names::OutsideProjects => outside_records(&path_outside_projects(path, &origin.dirs.own)),
+            Names::OutsideProjects => {
+                outside_records(&path_outside_projects(path, &origin.dirs.own))
+            }
             Names::All => outside_records(path),
         }
     }
@@ -843,7 +845,10 @@ impl OutputDir {
 /// systems ignore case.
 fn outside_records(path: &str) -> String {
     let names = path.split('/').map(|name| {
-        let is_reserved = name.to_lowercase().to_uppercase().eq_ignore_ascii_case(RECORDS_DIR);
+        let is_reserved = name
+            .to_lowercase()
+            .to_uppercase()
+            .eq_ignore_ascii_case(RECORDS_DIR);
         let suffix = if is_reserved { UNTRUSTED } else { "" };
         format!("{name}{suffix}")
     });

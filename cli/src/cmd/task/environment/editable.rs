@@ -266,6 +266,7 @@ pub(super) fn add_launchers(prefix: &Prefix, top: &Path, mounts: &mut Mounts) ->
         stand_in("activate", "deactivate() { :; }\n")?,
     );
     mounts.add_files(place, files);
+    mounts.add_generated_dir(&dir);
     Ok(())
 }
 

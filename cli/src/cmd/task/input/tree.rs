@@ -29,6 +29,7 @@ pub(in crate::cmd::task) use self::part_files::{PartFiles, Search};
 use self::placeholders::exact;
 pub(in crate::cmd::task) use self::root::Root;
 use super::source::Kind;
+use crate::cmd::task::record::sent_files::SentFiles;
 use crate::output::note;
 use crate::sending::{options, refuse_omissions};
 
@@ -134,6 +135,10 @@ pub(crate) struct Mounts {
     uses_local_files: bool,
     outer_paths: BTreeSet<String>,
     each_dir: Option<PathBuf>,
+    /// The files that have been stored.
+    sent: SentFiles,
+    /// The canonical directories of the files that this command has generated.
+    generated_dirs: Vec<PathBuf>,
 }
 
 impl Mounts {
@@ -341,7 +346,7 @@ impl Mounts {
     /// Stores the files in the node. Each layer keeps its own listing if possible, so that a change
     /// to a script does not rename the large directory beside it.
     pub(crate) fn store(
-        &self,
+        &mut self,
         client: &ApiClient,
         kind: Kind,
         placeholders: &Placeholders,
@@ -359,15 +364,34 @@ impl Mounts {
             mounts.push(mount("", &background)?);
         }
 
+        let merged = self.merged();
+        self.sent.add_links(&self.root.top, &merged);
+
         // A native job may have a directory `tmp`, which is no valid mount point.
         if self.layers.len() > LAYERS_MAX || self.layers.iter().any(|(dir, _)| is_below(dir, TMP)) {
-            mounts.push(mount("", &store_files(client, &self.merged(), kind)?)?);
+            mounts.push(mount(
+                "",
+                &store_files(client, &merged, kind, &mut self.sent)?,
+            )?);
             return Ok(mounts);
         }
         for (dir, files) in &self.layers {
-            mounts.push(mount(dir, &store_files(client, files, kind)?)?);
+            mounts.push(mount(
+                dir,
+                &store_files(client, files, kind, &mut self.sent)?,
+            )?);
         }
         Ok(mounts)
+    }
+
+    /// Leaves the files in `dir` out of the task's record, because they are not the user's.
+    pub(crate) fn add_generated_dir(&mut self, dir: &Path) {
+        self.generated_dirs.extend(dir.canonicalize());
+    }
+
+    /// Returns the user's files that [`Self::store`] has stored.
+    pub(crate) fn take_sent(&mut self) -> SentFiles {
+        std::mem::take(&mut self.sent).without(&self.generated_dirs)
     }
 
     /// Returns all layers as one tree.
@@ -410,9 +434,12 @@ pub(super) fn store_files(
     client: &ApiClient,
     files: &LocalTree,
     kind: Kind,
+    sent: &mut SentFiles,
 ) -> Result<BTreeMap<String, TimedEntry>> {
-    let entries = client.put_timed_blob_files(files)?.into_iter();
+    let entries = client.put_timed_blob_files(files)?;
+    sent.add_tree(files, &entries);
     Ok(entries
+        .into_iter()
         .map(|(name, (entry, time))| (name, (entry, time.filter(|_| kind == Kind::Native))))
         .collect())
 }

@@ -75,7 +75,7 @@ enum Platform {
 #[derive(Serialize)]
 pub(super) struct Image {
     /// The name with its digest, or the path of an archive.
-    pinned: String,
+    pub(super) pinned: String,
     environment: Environment,
     layers: Vec<BlobRef>,
     env: BTreeMap<String, String>,

@@ -1,8 +1,11 @@
 //! What to do after a part has read a file that was not sent.
 
 use std::collections::BTreeSet;
+use std::env;
 use std::io::{self, IsTerminal as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::Result;
 use mesh30k_api::routes;
@@ -14,6 +17,7 @@ use mesh30k_text::CommandLine;
 use mesh30k_types::output::Exit;
 
 use super::consent::{Question, command_with, from_current};
+use crate::exit::ExitCode;
 use crate::output::note;
 use crate::sending::options;
 
@@ -29,9 +33,21 @@ pub(crate) struct Unsent {
 }
 
 impl Unsent {
+    /// Follows up on a task that has ended with the exit `code`, and returns that. If the user agrees
+    /// to send more files, the command starts again instead.
+    pub(crate) fn conclude(&self, client: &ApiClient, task: &Hash, code: u8) -> Result<u8> {
+        let has_failed = code != 0 && code != ExitCode::Interrupted as u8;
+        if has_failed && self.follow_up(client, task)? {
+            // A new process has none of the first run's signal handlers and listeners.
+            let mut again = Command::new(env::current_exe()?);
+            return Err(again.args(crate::ARGUMENTS.iter().skip(1)).exec().into());
+        }
+        Ok(code)
+    }
+
     /// Asks about the files that the failed parts of a task have read, or says how to send them.
     /// Returns whether the user wants to run the command again at once.
-    pub(crate) fn follow_up(&self, client: &ApiClient, task: &Hash) -> Result<bool> {
+    fn follow_up(&self, client: &ApiClient, task: &Hash) -> Result<bool> {
         let read = self.read_by(client, task)?;
         let Some(first) = read.first() else {
             return Ok(false);

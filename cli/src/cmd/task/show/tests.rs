@@ -25,6 +25,7 @@ fn view(task: TaskStatus, command: &[&str], rows: Vec<PartRow>) -> TaskView {
         usage: Vec::new(),
         errors: BTreeMap::new(),
         timeline: vec![entry(0, None, Stage::Queued, "submitted by node 1")],
+        revisions: Vec::new(),
         names: fixtures::names(),
         user: None,
         via: None,

@@ -22,7 +22,8 @@ use crate::record::{Charge, FreeOrder, Invoice, Settlement, TabId};
 use crate::schedule::choice::Choice;
 use crate::schedule::{Candidate, CandidateId};
 use crate::spec::group::PartStart;
-use crate::spec::{AgentQuery, Program, TaskSpec, Verify};
+use crate::spec::secrets::Secrets;
+use crate::spec::{AgentQuery, NewCode, Program, TaskSpec, Verify};
 use crate::status::{PartResult, Stage, TaskState};
 use crate::users::person::Person;
 
@@ -59,6 +60,7 @@ impl Submission {
     /// Applies an event that changes what the task's parts run with, and ignores all others.
     pub fn amend(self: &mut Arc<Self>, event: &Event) {
         match event {
+            Event::HostsExcluded(hosts) => Arc::make_mut(self).spec.options.exclude(hosts),
             Event::LimitsChanged(resources) => {
                 if let Program::Native(program) = &mut Arc::make_mut(self).spec.program {
                     program.resources = *resources;
@@ -67,6 +69,15 @@ impl Submission {
             Event::Unblocked(Inherited {
                 tree: Some(tree), ..
             }) => Arc::make_mut(self).spec.mount_last(*tree),
+            Event::Revised {
+                code,
+                secret_names,
+                inherited,
+            } => {
+                let spec = &mut Arc::make_mut(self).spec;
+                code.apply_to(spec, *inherited);
+                spec.options.secrets.clone_from(secret_names);
+            }
             _ => {}
         }
     }
@@ -180,7 +191,7 @@ pub enum Event {
     Started {
         detail: String,
     },
-    /// The task's dependencies have succeeded.
+    /// The task's dependencies have succeeded, or have failed and the task allows that.
     Unblocked(Inherited),
     /// A freeze holds up all of the task's work. Its timeout stops running.
     Frozen {
@@ -348,6 +359,16 @@ pub enum Event {
     Read,
     /// The parts of a native task ask for these resources from now on. It precedes a retry.
     LimitsChanged(ResourceRequest),
+    /// These nodes get no more parts. It precedes a retry.
+    HostsExcluded(Vec<NodeId>),
+    /// The parts of a native task run this code from now on. It precedes a retry.
+    Revised {
+        code: Box<NewCode>,
+        /// All secrets of the task, with empty values.
+        secret_names: Secrets,
+        /// The tree that the task has inherited.
+        inherited: Option<BlobRef>,
+    },
     Retried {
         max_cost: Option<Uftns>,
         mandate: Option<Mandate>,

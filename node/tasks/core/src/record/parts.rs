@@ -73,6 +73,8 @@ pub(super) struct PartHistory {
     is_read: bool,
     /// True once the bill has counted a result of the part.
     pub(super) is_billed: bool,
+    /// The task's latest revision when the part's state last changed.
+    pub(super) revision: u32,
 }
 
 impl PartState {
@@ -435,7 +437,10 @@ impl TaskRecord {
     }
 
     pub(super) fn on_output_lost(&mut self, at: TimeMs, part: u32) {
-        let runs = self.latest_run(part).copied().into_iter().collect();
+        // The run of an earlier revision must not deliver again as one of the latest.
+        let is_current = self.revision_of(part) == self.latest_revision();
+        let latest = self.latest_run(part).filter(|_| is_current);
+        let runs = latest.copied().into_iter().collect();
         self.set(part, PartState::Waiting { runs });
         self.note(
             at,
@@ -497,12 +502,15 @@ impl TaskRecord {
     }
 
     pub(super) fn set(&mut self, part: u32, state: PartState) {
+        let revision = self.latest_revision();
         let Some(old) = self.parts.get_mut(part as usize) else {
             return;
         };
         let Some(history) = self.histories.get_mut(part as usize) else {
             return;
         };
+
+        history.revision = revision;
 
         // Keep the counters and indexes in step with the part's state.
         let recount = |count: &mut u32, is_counted: &dyn Fn(&PartResult) -> bool| {

@@ -40,7 +40,10 @@ pub struct TooManySecrets {
 impl Secrets {
     /// Checks the number of the secrets and the length of their names. The limit on a job's size
     /// bounds the values.
-    pub(crate) fn check(&self) -> Result<(), TooManySecrets> {
+    ///
+    /// # Errors
+    /// Fails if either exceeds its limit.
+    pub fn check(&self) -> Result<(), TooManySecrets> {
         let count = self.0.len();
         let name_bytes = self
             .0

@@ -4,4 +4,5 @@ mod files;
 mod logs;
 mod parts;
 pub(super) mod pool;
+mod revisions;
 mod tunnels;

@@ -7,9 +7,11 @@ use mesh30k_blobs::Blobs;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::{is_settled_for, monotonic};
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::record::TaskRecord;
 use mesh30k_tasks_core::retention::{
     ExpiryClock, RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure,
 };
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::caller::Caller;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -114,7 +116,8 @@ fn sweep(
 }
 
 /// Keeps the inputs of those tasks that have failed recently, because a retry needs them. Also
-/// keeps outputs that differ, for their conflict. This function blocks.
+/// keeps outputs that differ, for their conflict, and the provenance of all tasks. This function
+/// blocks.
 pub(crate) fn keep_inputs_for_retry<'a>(
     blobs: &Blobs,
     tasks: impl IntoIterator<Item = &'a StoredTask>,
@@ -124,6 +127,9 @@ pub(crate) fn keep_inputs_for_retry<'a>(
 
     let tasks: Vec<&StoredTask> = tasks.into_iter().collect();
     let clock = ExpiryClock::new(tasks.iter().map(|task| task.submission()), expiry_time());
+    for task in &tasks {
+        files.extend(provenance_of(&task.record()));
+    }
     for task in tasks
         .into_iter()
         .filter(|task| is_recent_failure(&task.record(), clock.time_for(&task.submission())))
@@ -139,6 +145,13 @@ pub(crate) fn keep_inputs_for_retry<'a>(
     }
 
     blobs.keep(&files, &directories, RECENT_MS);
+}
+
+/// Returns the blobs that describe the revisions of a task's code.
+pub(crate) fn provenance_of(record: &TaskRecord) -> Vec<BlobRef> {
+    let revisions = record.revisions().iter();
+    let blobs = revisions.flat_map(|revision| [revision.files(), revision.lock_file()]);
+    blobs.flatten().collect()
 }
 
 /// Returns the time at which to measure the age of tasks. No task is old while the clock may be
@@ -165,8 +178,6 @@ fn expire(task: &StoredTask, at: TimeMs) -> Retained {
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_tasks_core::record::TaskRecord;
-
     use super::*;
     use crate::requester::storage::journal::tests::submission;
 

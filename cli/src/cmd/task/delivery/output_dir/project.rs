@@ -65,6 +65,9 @@ impl OutputDir {
                     if self.names == Names::All {
                         self.remove_renamed_copy(&to);
                     }
+                    if let Some((part, _)) = staged.writers.get(from) {
+                        self.writers.insert(to.clone(), (*part, true));
+                    }
                     self.saved.contains_key(&to)
                 }
                 Saved::Link(target) => {

@@ -17,6 +17,7 @@ use super::{Mounts, OUT, SHOWN_MAX, is_below, relative, store_files, summary};
 use crate::cmd::task::input::hazards::{Draft, option_value};
 use crate::cmd::task::input::source::Kind;
 use crate::cmd::task::input::template::{Placeholder, Template};
+use crate::cmd::task::record::sent_files::SentFiles;
 
 /// Where to look for the files of parts.
 pub(in crate::cmd::task) struct Search<'a> {
@@ -235,11 +236,12 @@ impl PartFiles {
         &self,
         client: &ApiClient,
         parts: &mut [PartSpec],
+        sent: &mut SentFiles,
     ) -> Result<()> {
         if self.files.is_empty() {
             return Ok(());
         }
-        let stored = store_files(client, &self.files, Kind::Native)?;
+        let stored = store_files(client, &self.files, Kind::Native, sent)?;
         let distinct: BTreeSet<_> = self
             .names
             .iter()
