@@ -27,6 +27,8 @@ const IDLE_TIMEOUT_MS_MIN: u64 = 4_000;
 pub const FRAME_DATA_BYTES_MAX: usize = 64 << 10;
 /// The protocol to which `POST /v1/tasks/{id}/parts/{part}/tunnel` upgrades its connection.
 pub const UPGRADE_PROTOCOL: &str = "mesh30k-tunnel";
+/// The name of the Unix socket in a job's `$TMPDIR` to which [`Target::Worker`] leads.
+pub const WORKER_SOCKET: &str = ".mesh30k-worker.sock";
 
 /// The tunnels that a job needs. Each of them needs a private mesh, and a host with user
 /// namespaces.
@@ -84,6 +86,19 @@ pub enum Target {
     /// A TCP port on which the job listens.
     Port(u16),
     Shell(Shell),
+    /// The [`WORKER_SOCKET`] of a job that takes calls. It needs no namespaces. The host adds
+    /// [`Frame::Waiters`] to the job's data.
+    Worker,
+}
+
+/// Who waits on a host for resources that a job holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub enum Waiters {
+    Nobody,
+    /// Only other work of the job's own person.
+    SamePerson,
+    /// Another person, or the host's owner, for whom the job is suspended.
+    OtherPerson,
 }
 
 /// A further program in a running job's sandbox, with the job's variables and working directory.
@@ -127,6 +142,9 @@ pub enum Frame {
     Resize(WindowSize),
     /// The exit code of a shell. It is the last frame.
     Exit(u8),
+    /// Tells a worker's client when to give its resources back. It is repeated, so it is also a
+    /// heartbeat.
+    Waiters(Waiters),
 }
 
 impl Connectivity {

@@ -14,7 +14,7 @@
 
 use std::io::{self, ErrorKind, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ pub(crate) enum Order {
     /// Asks for the master of a terminal, or else for three pipes. The program's exit code follows
     /// the answer.
     Shell(Shell),
+    /// Asks for the file of a worker's Unix socket, opened with `O_PATH`.
+    WorkerSocket,
 }
 
 /// The answer to a [`Dial`].
@@ -139,6 +141,18 @@ impl Portal {
         connect(socket, (rank_address(rank), port).into())
             .await?
             .ok_or_else(|| not_listening(port))
+    }
+
+    /// Connects to the Unix socket of a worker.
+    ///
+    /// # Errors
+    /// Returns `Absent` if nothing listens there, and `Unavailable` if the program is not running.
+    pub async fn connect_to_worker(&self) -> Result<UnixStream, Failure> {
+        let (mut files, _) = self.order(&Order::WorkerSocket).await?;
+        let file = files.pop().ok_or_else(too_many_files)?;
+        UnixStream::connect(format!("/proc/self/fd/{}", file.as_raw_fd()))
+            .await
+            .map_err(|_| no_worker())
     }
 
     /// Starts a further program in the sandbox. It has the job's confinement, and counts against
@@ -383,6 +397,10 @@ async fn connect(socket: TcpSocket, address: SocketAddr) -> Result<Option<TcpStr
 
 fn not_listening(port: u16) -> Failure {
     Failure::absent(format!("nothing listens on port {port} in the job"))
+}
+
+pub(crate) fn no_worker() -> Failure {
+    Failure::absent("the job takes no calls")
 }
 
 fn ended() -> Failure {

@@ -7,6 +7,7 @@ use mesh30k_tasks_core::host::queue::{
     Claim, Demand, Displacer, GpuState, Holding, Queue, QueueLoad, Ticket, Turn,
 };
 use mesh30k_tasks_core::host::reservations::Place;
+use mesh30k_types::connectivity::Waiters;
 use mesh30k_types::native::{Capacity, GpuMemory};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
@@ -85,6 +86,11 @@ impl Pool {
     /// See [`Queue::load`].
     pub fn load(&self, is_foreign: bool) -> QueueLoad {
         self.state().queue.load(is_foreign, self.now_ms())
+    }
+
+    /// See [`Queue::waiters_for`].
+    pub fn waiters_for(&self, ticket: Ticket) -> Waiters {
+        self.state().queue.waiters_for(ticket)
     }
 
     /// Returns what each person holds here.
@@ -251,6 +257,11 @@ impl Place for Reserved {
 }
 
 impl Grant {
+    /// Returns its place in the pool's queue.
+    pub const fn ticket(&self) -> Ticket {
+        self.ticket
+    }
+
     /// Returns the indices of its GPUs.
     pub fn gpus(&self) -> Vec<usize> {
         self.pool.state().queue.gpus_of(self.ticket)

@@ -2,12 +2,13 @@
 //! stopped.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::{FileQueries, LiveFiles, Logs, Portal, Tail, Tails};
 use mesh30k_sandbox::StartGate;
+use mesh30k_tasks_core::host::queue::Ticket;
 use mesh30k_tasks_wire::{LogTail, LogTails, RankRun, RunKey, RunUsage};
 use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
@@ -43,6 +44,8 @@ pub(crate) struct LiveRun {
     pub(crate) portal: Portal,
     /// Where the ranks of the run's task are, once the requester has sent that.
     pub(crate) ranks: OnceCell<Vec<RankRun>>,
+    /// Its place in the host's queue, once a native run has its resources.
+    pub(crate) ticket: OnceLock<Ticket>,
     tunnels: Arc<Semaphore>,
     files: LiveFiles,
     gate: StartGate,
@@ -167,6 +170,7 @@ impl LiveRuns {
             usage: watch::Sender::default(),
             portal: Portal::default(),
             ranks: OnceCell::new(),
+            ticket: OnceLock::new(),
             tunnels: Arc::new(Semaphore::new(TUNNELS_MAX)),
             files,
             gate: gate.clone(),

@@ -2,8 +2,10 @@
 //! code.
 
 use std::io::{self, ErrorKind};
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::stream::{self, Stream, StreamExt as _};
 use mesh30k_ledger::codec::encode;
 use mesh30k_membership::tunnel::{read_frame, write_frame};
 use mesh30k_types::connectivity::{FRAME_DATA_BYTES_MAX, Frame};
@@ -50,6 +52,16 @@ pub(super) async fn carry(
     tunnel: impl AsyncRead + AsyncWrite,
     on_data: impl Fn(),
 ) -> io::Result<()> {
+    carry_with_notices(local, tunnel, stream::pending(), on_data).await
+}
+
+/// Like [`carry`], and also sends the frames of `notices` until `local` has ended.
+pub(super) async fn carry_with_notices(
+    local: impl AsyncRead + AsyncWrite,
+    tunnel: impl AsyncRead + AsyncWrite,
+    notices: impl Stream<Item = Frame>,
+    on_data: impl Fn(),
+) -> io::Result<()> {
     let (mut local_reader, mut local_writer) = split(local);
     let (tunnel_reader, mut tunnel_writer) = split(tunnel);
     let mut tunnel_reader = BufReader::new(tunnel_reader);
@@ -57,15 +69,18 @@ pub(super) async fn carry(
     // A failed read ends both directions. After a failed write, the other direction may still hold
     // the last answer.
     let outbound = async {
+        let mut notices = pin!(notices);
         loop {
             let mut data = Vec::with_capacity(FRAME_DATA_BYTES_MAX);
-            let is_end = local_reader.read_buf(&mut data).await? == 0;
-            on_data();
-            let frame = if is_end {
-                Frame::End
-            } else {
-                Frame::Data(data)
+            let frame = tokio::select! {
+                biased;
+                Some(notice) = notices.next() => notice,
+                count = local_reader.read_buf(&mut data) => {
+                    on_data();
+                    if count? == 0 { Frame::End } else { Frame::Data(data) }
+                }
             };
+            let is_end = frame == Frame::End;
             if write(&mut tunnel_writer, &frame).await.is_err() || is_end {
                 return io::Result::Ok(());
             }

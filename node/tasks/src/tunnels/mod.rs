@@ -1,5 +1,5 @@
-//! The tunnels of native jobs: forwarded ports, shells, connections between ranks, and calls to the
-//! gateway.
+//! The tunnels of native jobs: forwarded ports, shells, calls to workers, connections between
+//! ranks, and calls to the gateway.
 //!
 //! ```text
 //! client --API--> submitter's node ==Submitter==> host --portal--> a port or a shell in the sandbox
@@ -19,6 +19,7 @@
 mod dialing;
 pub mod frames;
 mod shell;
+mod worker;
 
 use std::io;
 use std::sync::Arc;
@@ -31,11 +32,12 @@ use mesh30k_native::RunningShell;
 use mesh30k_p2p::{Lane, RateLimit};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_runtime::{access, lanes};
+use mesh30k_sandbox::Pool;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_types::connectivity::Target;
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, duplex};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc};
 
 use crate::executor::LiveRun;
@@ -112,6 +114,12 @@ enum Endpoint {
     Shell {
         shell: RunningShell,
         run: Arc<LiveRun>,
+        _permit: OwnedSemaphorePermit,
+    },
+    Worker {
+        socket: UnixStream,
+        run: Arc<LiveRun>,
+        pool: Arc<Pool>,
         _permit: OwnedSemaphorePermit,
     },
     /// It needs no permit, because it counts against the limit of the rank that has opened it.
@@ -280,27 +288,48 @@ impl JobTunnels {
         task.ok_or_else(|| Failure::declined("the member keeps no such task for you"))
     }
 
+    /// Connects to a target in a run of `requester`.
+    async fn enter(
+        &self,
+        requester: NodeId,
+        id: RunId,
+        target: Target,
+    ) -> Result<Endpoint, Failure> {
+        let executor = &self.tasks.context().executor;
+        Ok(match target {
+            Target::Port(port) => {
+                let run = executor.reachable_run((requester, id))?;
+                Endpoint::Port {
+                    _permit: admit(&run)?,
+                    socket: run.portal.connect(id.part, port).await?,
+                    run,
+                }
+            }
+            Target::Shell(shell) => {
+                let run = executor.reachable_run((requester, id))?;
+                Endpoint::Shell {
+                    _permit: admit(&run)?,
+                    shell: run.portal.start_shell(shell).await?,
+                    run,
+                }
+            }
+            Target::Worker => {
+                let (socket, run) = worker::connect(executor, (requester, id)).await?;
+                Endpoint::Worker {
+                    _permit: admit(&run)?,
+                    socket,
+                    run,
+                    pool: Arc::clone(self.services().sandbox.pool()),
+                }
+            }
+        })
+    }
+
     /// Decides whether `opener` may reach a destination on this node, and connects to that.
     async fn accept(&self, opener: NodeId, destination: Destination) -> Result<Endpoint, Failure> {
         let executor = &self.tasks.context().executor;
         match destination {
-            Destination::Submitter { run: id, target } => {
-                let run = executor.reachable_run((opener, id))?;
-                let permit = run.acquire_tunnel_permit()?;
-                run.portal.note_use();
-                Ok(match target {
-                    Target::Port(port) => Endpoint::Port {
-                        socket: run.portal.connect(id.part, port).await?,
-                        run,
-                        _permit: permit,
-                    },
-                    Target::Shell(shell) => Endpoint::Shell {
-                        shell: run.portal.start_shell(shell).await?,
-                        run,
-                        _permit: permit,
-                    },
-                })
-            }
+            Destination::Submitter { run: id, target } => self.enter(opener, id, target).await,
             Destination::Rank {
                 requester,
                 run: id,
@@ -377,6 +406,16 @@ impl Endpoint {
                     .guard(|| true, shell::serve(shell, tunnel, &run.portal))
                     .await
             }
+            Self::Worker {
+                socket,
+                run,
+                pool,
+                _permit,
+            } => {
+                lease
+                    .guard(|| true, worker::serve(socket, tunnel, &run, &pool))
+                    .await
+            }
             Self::Rank(socket) => {
                 lease
                     .guard(|| true, frames::carry_socket(socket, tunnel, || {}))
@@ -397,6 +436,13 @@ impl Endpoint {
             }
         }
     }
+}
+
+/// Counts a submitter's tunnel against the run's limit, and as a use of the job.
+fn admit(run: &LiveRun) -> Result<OwnedSemaphorePermit, Failure> {
+    let permit = run.acquire_tunnel_permit()?;
+    run.portal.note_use();
+    Ok(permit)
 }
 
 fn boxed(Tunnel { stream, lease }: Tunnel<impl ByteStream + 'static>) -> JobTunnel {

@@ -109,10 +109,9 @@ impl Channel {
         }
     }
 
-    pub(super) fn send_portal(&self, socket: Result<BorrowedFd<'_>, Failure>) -> io::Result<()> {
-        self.send(&Reply::Portal(socket.and_then(|socket| {
-            Ok(descriptors::send(&self.requests, &[socket])?)
-        })))
+    pub(super) fn send_portal(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
+        let sent = descriptors::send(&self.requests, &[socket]);
+        self.send(&Reply::Portal(sent.map_err(Failure::from)))
     }
 
     /// Sends a reply. If the node is gone, the next [`Self::receive`] reports that.

@@ -26,10 +26,11 @@ use std::process::ExitStatus;
 use ::landlock::RulesetCreated;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_platform::descriptors;
-use mesh30k_types::connectivity::Shell;
+use mesh30k_types::connectivity::{Shell, WORKER_SOCKET};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::retry_on_intr;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 use rustix::process::{self, DumpableBehavior, Pid, Resource, Rlimit, Signal};
@@ -42,7 +43,7 @@ use super::files::workspace::Workspace;
 use super::limits::cpu;
 use super::limits::pids::PidCounter;
 use super::sys::{self, Children, Words};
-use super::{channel, processes, shell};
+use super::{channel, processes, shell, spawn};
 use crate::enforcement::Confinement;
 use crate::portal;
 use crate::protocol::{HostPath, ImageUse, Launch, frame};
@@ -159,6 +160,8 @@ struct Server<'a> {
     child_signals: OwnedFd,
     /// Where the exit code of each running shell goes.
     shells: BTreeMap<i32, UnixStream>,
+    /// The job's own `$TMPDIR`, whatever its submitter has set that variable to.
+    scratch: PathBuf,
 }
 
 /// How a new process relates to terminals.
@@ -196,6 +199,7 @@ pub(super) unsafe fn main(setup: &Setup<'_>, link: &Link) -> ! {
         let (ruleset, pid_counter) = confine(setup, link)?;
         let child_signals = sys::watch_children()?;
         let stack = vec![0; STACK_BYTES];
+        let [_, scratch] = spawn::home_and_scratch(setup.launch, setup.workspace);
         Server {
             launch: setup.launch,
             link,
@@ -204,6 +208,7 @@ pub(super) unsafe fn main(setup: &Setup<'_>, link: &Link) -> ! {
             stack,
             child_signals,
             shells: BTreeMap::new(),
+            scratch,
         }
         .serve()
     }));
@@ -435,13 +440,32 @@ impl Server<'_> {
         let opened = match channel::read_frame(&call)?.ok_or(ErrorKind::UnexpectedEof)? {
             portal::Order::Socket { is_ipv6 } => self.create_socket(is_ipv6),
             portal::Order::Shell(shell) => self.start_shell(&shell, program, &call),
+            portal::Order::WorkerSocket => self.open_worker_socket(),
         };
         let files: Vec<_> = opened.iter().flatten().map(OwnedFd::as_fd).collect();
         descriptors::send(&call, &files)?;
         call.write_all(&frame(&opened.as_ref().map(|_| ()))?)
     }
 
+    /// Follows no link, because the node could reach sockets that the job may not.
+    fn open_worker_socket(&self) -> Result<Vec<OwnedFd>, Failure> {
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let file = rustix::fs::open(self.scratch.join(WORKER_SOCKET), flags, Mode::empty())
+            .map_err(|_| portal::no_worker())?;
+        let status = rustix::fs::fstat(&file).map_err(io::Error::from)?;
+        if FileType::from_raw_mode(status.st_mode) != FileType::Socket {
+            return Err(portal::no_worker());
+        }
+        Ok(vec![file])
+    }
+
+    fn check_namespaces(&self) -> Result<(), Failure> {
+        let confinement = self.launch.confinement;
+        confinement.check_namespaces("a shell or a forwarded port")
+    }
+
     fn create_socket(&self, is_ipv6: bool) -> Result<Vec<OwnedFd>, Failure> {
+        self.check_namespaces()?;
         // A socket in the host's network would reach the services of the host.
         if !self.launch.has_own_network() {
             return Err(Failure::declined(
@@ -469,6 +493,7 @@ impl Server<'_> {
         program: &Command,
         call: &UnixStream,
     ) -> Result<Vec<OwnedFd>, Failure> {
+        self.check_namespaces()?;
         let call = call.try_clone()?;
         let streams = shell::streams(shell)?;
         let session = Session::New {

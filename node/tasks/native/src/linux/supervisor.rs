@@ -379,12 +379,7 @@ impl Supervisor<'_> {
                 self.placeholders.ignore_own_listings()?;
             }
             if std::mem::take(&mut self.channel.wanted.needs_portal) {
-                let checked = self
-                    .launch
-                    .confinement
-                    .check_namespaces("a shell or a forwarded port");
-                self.channel
-                    .send_portal(checked.map(|()| self.init.lend_portal()))?;
+                self.channel.send_portal(self.init.lend_portal())?;
             }
 
             if self.advance_hold()? {

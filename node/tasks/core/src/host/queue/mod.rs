@@ -29,7 +29,8 @@
 //! So the first overdue job waits for at most two generations of jobs.
 //!
 //! # Displacement
-//! Some running jobs give way to more important ones; see [`Queue::displace`].
+//! Some running jobs give way to more important ones; see [`Queue::displace`]. A worker, which
+//! runs one call after another, ends by itself when [`Queue::waiters_for`] names somebody.
 //!
 //! # Models
 //! A model waits like a job, but needs no cores. Once loaded, it stays until its supervisor unloads
@@ -60,6 +61,7 @@ mod reservation;
 mod room;
 #[cfg(test)]
 mod tests;
+mod waiters;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

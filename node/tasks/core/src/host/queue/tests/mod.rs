@@ -4,6 +4,7 @@ mod displacement;
 mod everyday;
 mod models;
 mod simulation;
+mod waiters;
 
 use std::collections::BTreeSet;
 use std::iter::from_fn;
