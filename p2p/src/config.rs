@@ -100,7 +100,7 @@ pub struct Timing {
     /// In a private mesh, the time after which a guest's inbound connection is closed.
     pub guest_lifetime: Duration,
     /// In a private mesh, the time without a write after which a direct connection sends a
-    /// keepalive.
+    /// keepalive. A node with many peers waits a fifth longer.
     pub keepalive: Duration,
     /// In a private mesh, the time without received data after which a direct connection is closed.
     /// A distant member gets longer.

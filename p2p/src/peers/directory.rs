@@ -158,6 +158,10 @@ impl Directory {
         self.infos.lock().values().cloned().collect()
     }
 
+    pub(crate) fn peer_count(&self) -> usize {
+        self.infos.lock().len()
+    }
+
     pub(crate) fn info(&self, peer: &PeerId) -> Option<PeerInfo> {
         self.infos.lock().get(peer).cloned()
     }

@@ -5,6 +5,12 @@
 //! it comes from the process, so a member that hangs is noticed too.
 //!
 //! Rust's Yamux has no keepalive setting, so [`KeepaliveSocket`] adds the frames below it.
+//!
+//! A member is connected to all others, so these packets are most of its idle traffic. The second
+//! side sends its keepalive together with TCP's acknowledgement of the first, which makes three
+//! packets for each interval.
+
+mod ping_filter;
 
 use std::io;
 use std::pin::Pin;
@@ -19,6 +25,7 @@ use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade}
 use libp2p::{PeerId, yamux};
 use tokio::time::Sleep;
 
+use self::ping_filter::PingFilter;
 use crate::clock::{self, Instant};
 use crate::config::Timing;
 use crate::counters::Live;
@@ -32,6 +39,11 @@ const FRAME: [u8; 12] = [0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 /// exceeds a round trip and doubles, so three losses in a row take more than seven.
 const EXTRA_ROUND_TRIPS: u32 = 10;
 const EXTRA_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How long an early keepalive waits for a response that would replace it. Linux delays an
+/// acknowledgement by at least 40 ms.
+const REPLY_DELAY: Duration = Duration::from_millis(20);
+/// A node with more peers sends keepalives a fifth later. The silence limit stays the same.
+const FEW_PEERS: usize = 32;
 
 /// State shared by the keepalives of all connections.
 pub(crate) struct Keepalives {
@@ -61,10 +73,12 @@ impl Upgrade {
             socket,
             peer: self.peer,
             shared: Arc::clone(shared),
-            written_at: now,
+            interval: shared.timing.keepalive,
+            keepalive_at: now + shared.timing.keepalive,
             heard_at: is_member.then_some(now),
             timer: Box::pin(tokio::time::sleep(shared.timing.keepalive)),
             unsent: &[],
+            pings: PingFilter::default(),
         })
     }
 }
@@ -105,7 +119,10 @@ pub(crate) struct KeepaliveSocket<S> {
     socket: S,
     peer: PeerId,
     shared: Arc<Keepalives>,
-    written_at: Instant,
+    /// The longest time without a write.
+    interval: Duration,
+    /// When a keepalive is due, unless something else is written first.
+    keepalive_at: Instant,
     /// When data last arrived. `None` for a guest, which need not send keepalives; its connection
     /// has a time limit anyway.
     heard_at: Option<Instant>,
@@ -113,6 +130,7 @@ pub(crate) struct KeepaliveSocket<S> {
     timer: Pin<Box<Sleep>>,
     /// The rest of a keepalive frame, which must precede the next write.
     unsent: &'static [u8],
+    pings: PingFilter,
 }
 
 impl<S> KeepaliveSocket<S> {
@@ -122,12 +140,12 @@ impl<S> KeepaliveSocket<S> {
         ready!(self.timer.poll_unpin(cx));
         let now = clock::now();
         let timing = &self.shared.timing;
+        self.interval = interval(timing, self.shared.directory.peer_count());
 
-        let keepalive_at = self.written_at + timing.keepalive;
-        let mut wake_at = if keepalive_at > now {
-            keepalive_at
+        let mut wake_at = if self.keepalive_at > now {
+            self.keepalive_at
         } else {
-            now + timing.keepalive
+            now + self.interval
         };
 
         if let Some(heard_at) = &mut self.heard_at {
@@ -148,6 +166,19 @@ impl<S> KeepaliveSocket<S> {
         self.timer.as_mut().reset(wake_at.into());
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    fn on_received(&mut self) {
+        let now = clock::now();
+        if let Some(heard_at) = &mut self.heard_at {
+            *heard_at = now;
+        }
+
+        if let Some(early) = early_keepalive(now, self.keepalive_at, self.interval) {
+            self.keepalive_at = early;
+            let wake_at = self.timer.deadline().min(early.into());
+            self.timer.as_mut().reset(wake_at);
+        }
     }
 }
 
@@ -173,9 +204,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for KeepaliveSocket<S> {
         let Poll::Ready(read) = Pin::new(&mut self.socket).poll_read(cx, buffer) else {
             return self.poll_silence(cx).map(Err);
         };
-        if let Some(heard_at) = &mut self.heard_at {
-            *heard_at = clock::now();
-        }
+        self.on_received();
         Poll::Ready(read)
     }
 }
@@ -187,16 +216,21 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for KeepaliveSocket<S> {
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_unsent(cx))?;
-        self.written_at = clock::now();
+        if self.pings.drops(buffer) {
+            return Poll::Ready(Ok(buffer.len()));
+        }
+
+        self.keepalive_at = clock::now() + self.interval;
         Pin::new(&mut self.socket).poll_write(cx, buffer)
     }
 
     /// Yamux flushes whenever its task wakes, and only between frames.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.pings.on_flush();
         let now = clock::now();
-        if self.unsent.is_empty() && now >= self.written_at + self.shared.timing.keepalive {
+        if self.unsent.is_empty() && now >= self.keepalive_at {
             self.shared.counters.node.keepalives_sent.one();
-            self.written_at = now;
+            self.keepalive_at = now + self.interval;
             self.unsent = &FRAME;
         }
 
@@ -207,6 +241,22 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for KeepaliveSocket<S> {
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_close(cx)
     }
+}
+
+fn interval(timing: &Timing, peers: usize) -> Duration {
+    if peers > FEW_PEERS {
+        timing.keepalive + timing.keepalive / 5
+    } else {
+        timing.keepalive
+    }
+}
+
+/// Returns an earlier time for the keepalive that is `due`, if it can share a packet with the
+/// acknowledgement of data that has arrived `now`. It does so in the last quarter of the
+/// interval, because more frequent keepalives would cost more than they save.
+fn early_keepalive(now: Instant, due: Instant, interval: Duration) -> Option<Instant> {
+    let early = now + REPLY_DELAY;
+    (early < due && due <= now + interval / 4).then_some(early)
 }
 
 fn silence_max(timing: &Timing, rtt: Option<Duration>) -> Duration {
@@ -238,13 +288,27 @@ mod tests {
     }
 
     #[test]
+    fn received_data_advances_a_keepalive_but_starts_no_endless_exchange() {
+        let written = clock::now();
+        let interval = Duration::from_secs(6);
+        let early = |after_ms| {
+            let now = written + Duration::from_millis(after_ms);
+            early_keepalive(now, written + interval, interval).map(|early| early - now)
+        };
+        assert_eq!(early(600), None, "the reply of a distant peer");
+        assert_eq!(early(3_000), None);
+        assert_eq!(early(5_000), Some(REPLY_DELAY));
+        assert_eq!(early(5_990), None, "a keepalive is never postponed");
+    }
+
+    #[test]
     fn distant_member_may_lose_a_keepalive_three_times() {
         let timing = Timing::private();
         let rtt = Duration::from_millis(600);
 
         // A full uplink doubles the round trip, and Linux adds at least 200 ms.
         let retransmission = 2 * rtt + Duration::from_millis(200);
-        let gap = timing.keepalive + (1 + 2 + 4) * retransmission;
+        let gap = interval(&timing, usize::MAX) + (1 + 2 + 4) * retransmission;
         assert!(gap < silence_max(&timing, Some(rtt)));
 
         let longest = silence_max(&timing, Some(Duration::MAX));
