@@ -56,6 +56,22 @@ pub(crate) struct HandleInputs<'a> {
 }
 
 impl LedgerHandle {
+    /// Returns the interval for a routine request to every member of a private mesh. It grows with
+    /// the mesh, from 30 s for three members, so that the traffic does not.
+    ///
+    /// A validator asks at least every two minutes, and another member every ten. That member gets
+    /// its blocks from validators, so it asks within seconds once they stop for a fork.
+    pub fn survey_interval_ms(&self) -> u64 {
+        const PER_MEMBER_MS: u64 = 30_000;
+        let minutes_max = if self.role().validator().is_some() {
+            2
+        } else {
+            10
+        };
+        let members = self.reader().roster().nodes.len() as u64;
+        (PER_MEMBER_MS * members.saturating_sub(2)).clamp(PER_MEMBER_MS, minutes_max * 60_000)
+    }
+
     pub(crate) fn new(inputs: HandleInputs<'_>) -> Self {
         let HandleInputs {
             reader,

@@ -89,13 +89,15 @@ impl ChainHealth {
                 .and_then(|side| side.core_unless_stalled())
                 .map_or(tip.height, |core| core.tip_header().0),
             is_validator: side.is_some(),
-            leader: side
-                .as_ref()
-                .and_then(|side| side.group.leader())
-                .map(NodeId),
+            leader: self.leader(),
             halted: self.0.halt_state.reason(),
             pool: self.0.transactions.pool().len(),
         }
+    }
+
+    /// Returns the leader of the validators, if this node is one. It never waits for the disk.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.0.role.validator()?.group.leader().map(NodeId)
     }
 
     /// Returns a diagnostic message if this validator has stopped signing. The chain continues

@@ -97,6 +97,9 @@ pub trait MeshLedger: Send + Sync + 'static {
     /// Returns the validators in order of preference as time source.
     fn validators(&self) -> Result<Vec<NodeId>, StateError>;
 
+    /// Returns the leader of the validators. Only a validator knows it.
+    fn leader(&self) -> Option<NodeId>;
+
     /// Submits a transaction to the validators at the mesh time `now`.
     ///
     /// # Errors
@@ -148,6 +151,10 @@ impl MeshLedger for LedgerHandle {
             .iter()
             .map(|validator| validator.node)
             .collect())
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.health().leader()
     }
 
     fn submit(&self, now: TimeMs, signed: SignedTransaction) -> Result<TxId, SubmitError> {

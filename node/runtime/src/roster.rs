@@ -179,13 +179,6 @@ impl Roster {
             || (self.kind.is_membership_closed() && self.nodes.contains_key(&node))
     }
 
-    /// Returns the interval for a routine request to every member of a private mesh. It grows with
-    /// the mesh, from 30 s for three members to two minutes, so that the traffic does not.
-    pub fn survey_interval_ms(&self) -> u64 {
-        const PER_MEMBER_MS: u64 = 30_000;
-        PER_MEMBER_MS * (self.nodes.len() as u64).saturating_sub(2).clamp(1, 4)
-    }
-
     /// Returns the agents that `node` hosts.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = &AgentRecord> {
         let ranges = self

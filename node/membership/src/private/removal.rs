@@ -114,7 +114,7 @@ impl RemovalWatch {
             let interval_ms = if is_settled {
                 // Keep asking at a low rate. Arriving blocks do not prove membership, because both
                 // sides of a fork make blocks.
-                ledger.reader().roster().survey_interval_ms()
+                ledger.survey_interval_ms()
             } else {
                 SILENCE_MS
             };

@@ -111,8 +111,7 @@ impl Seating<'_> {
 
         if plan.is_none()
             && self.unfit.is_empty()
-            && clock::monotonic().since_ms(self.probed_at)
-                < self.ledger.reader().roster().survey_interval_ms()
+            && clock::monotonic().since_ms(self.probed_at) < self.ledger.survey_interval_ms()
         {
             return Ok(());
         }

@@ -16,6 +16,9 @@ use mesh30k_types::time::TimeUs;
 
 use crate::control::CoordinatorClaim;
 
+/// In a private mesh of up to this many members, the coordinator's traffic is small, so stable roles
+/// and frequent summaries are worth more than a saving.
+pub(super) const FEW_MEMBERS: usize = 32;
 /// The key of a voter that has been removed from the mesh. It is not a curve point, so it verifies
 /// no signature.
 const NO_KEY: PublicKey = PublicKey([2; 32]);

@@ -63,6 +63,7 @@ mod published;
 mod registry;
 mod replica;
 mod replicas;
+mod role_spread;
 mod search;
 mod search_cache;
 mod service;
@@ -70,6 +71,7 @@ mod single_flight;
 mod slis;
 mod stall;
 mod store;
+mod summary_repeats;
 mod voter;
 mod voter_groups;
 

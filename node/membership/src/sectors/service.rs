@@ -165,6 +165,7 @@ impl SectorService {
                 &roster,
                 &self.handle,
                 &self.groups,
+                Arc::clone(&self.ledger),
                 self.stop.clone(),
             )
             .await

@@ -26,9 +26,12 @@ use tracing::Instrument as _;
 use super::app::{SectorApp, SharedVoterState};
 use super::handle::SectorHandle;
 use super::replica::{Replica, Trust};
+use super::role_spread::{Advice, RoleSpread};
 use super::stall::{STALL_US, StallWatch};
+use super::summary_repeats::SummaryRepeats;
 use super::{member_updates, members, sector_span};
 use crate::control::{ControlNotice, Coordinator, CoordinatorClaim, MeshTransport, SectorGossip};
+use crate::mesh_ledger::MeshLedger;
 
 /// Maximum number of Raft proposals in flight. Further proposals are dropped. This is safe because
 /// hosts resend uncommitted heartbeats and the coordinator proposes missing leases again.
@@ -52,6 +55,8 @@ const INITIALIZE_EVERY: Duration = Duration::from_secs(1);
 /// Time for a Raft leader to step down by itself once a later coordinator is known. Gossip can be
 /// faster than Raft.
 const STEP_DOWN_GRACE_US: i64 = 2_000_000;
+/// How long a voluntary handover is awaited, only in order to log its failure.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running voter.
 pub(super) struct Voter {
@@ -59,6 +64,7 @@ pub(super) struct Voter {
     sectors: SectorHandle,
     voter_state: SharedVoterState,
     group: Group<RaftRuntime>,
+    ledger: Arc<dyn MeshLedger>,
     proposals: Arc<Semaphore>,
     announce: Option<Announce>,
     /// Allows one membership change at a time.
@@ -67,6 +73,8 @@ pub(super) struct Voter {
     claim: Option<CoordinatorClaim>,
     claim_for: Option<(Leadership, Arc<Roster>)>,
     stall_watch: StallWatch,
+    role_spread: RoleSpread,
+    summary_repeats: SummaryRepeats,
     /// The time since which this node has been the Raft leader although a later coordinator is
     /// known.
     superseded_since: Option<TimeUs>,
@@ -87,6 +95,7 @@ pub(super) async fn start(
     roster: &Roster,
     sectors: &SectorHandle,
     groups: &GroupSet<RaftRuntime>,
+    ledger: Arc<dyn MeshLedger>,
     stop: CancellationToken,
 ) -> Result<SharedVoterState, GroupError> {
     let voter_state = SharedVoterState::new(sector);
@@ -141,12 +150,15 @@ pub(super) async fn start(
         sectors: sectors.clone(),
         voter_state: voter_state.clone(),
         group,
+        ledger,
         proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
         announce: None,
         changing: Arc::new(Semaphore::new(1)),
         claim: None,
         claim_for: None,
         stall_watch: StallWatch::default(),
+        role_spread: RoleSpread::default(),
+        summary_repeats: SummaryRepeats::default(),
         superseded_since: None,
     };
     supervise::spawn_critical(
@@ -256,6 +268,7 @@ impl Voter {
         self.follow_members();
         self.refresh_replica(now);
         self.watch_progress(now);
+        self.spread_roles(now);
 
         let stamp = self.sectors.transport().stamp();
         let view = self.sectors.registry().view(self.sector);
@@ -434,6 +447,28 @@ impl Voter {
         self.voter_state.lock().offences = offences;
     }
 
+    /// On the coordinator of a private mesh, moves roles away from a machine that has several.
+    fn spread_roles(&mut self, now: TimeUs) {
+        let transport = self.sectors.transport();
+        if !transport.control().is_membership_closed() || !self.group.is_leader() {
+            return;
+        }
+
+        let members = transport.roster().load().nodes.len();
+        let leader = self.ledger.leader();
+        match self.role_spread.poll(now, transport.me(), members, leader) {
+            Some(Advice::Relieve(busy)) => self.voter_state.lock().coordinator.set_busy(busy),
+            Some(Advice::HandOver) => {
+                tracing::info!(sector = %self.sector, "handing over the sector, because this node also leads the ledger");
+                let group = self.group.clone();
+                supervise::spawn("sector-handover", async move {
+                    group.step_down(HANDOVER_TIMEOUT).await;
+                });
+            }
+            None => {}
+        }
+    }
+
     /// On the leader, reconciles the group's membership with the ledger. New voters catch up as
     /// learners, and replaced voters are removed.
     fn follow_members(&self) {
@@ -583,7 +618,7 @@ impl Voter {
         }
     }
 
-    fn act(&self, action: CoordinatorAction, claim: &CoordinatorClaim) {
+    fn act(&mut self, action: CoordinatorAction, claim: &CoordinatorClaim) {
         match action {
             CoordinatorAction::Propose(entry) => self.propose(&entry),
             CoordinatorAction::GossipDelta(delta)
@@ -612,10 +647,9 @@ impl Voter {
             }
             CoordinatorAction::GossipSummary(mut summary) => {
                 // Statistics serve only nodes that do not replicate the sector.
-                let transport = self.sectors.transport();
-                if transport.control().is_membership_closed()
-                    && transport.roster().load().sectors.len() == 1
-                {
+                let roster = self.sectors.transport().roster().load();
+                let is_private = self.sectors.transport().control().is_membership_closed();
+                if is_private && roster.sectors.len() == 1 {
                     summary.clusters.clear();
                 }
 
@@ -626,6 +660,16 @@ impl Voter {
                     .on_summary(claim.coordinator, summary.clone())
                 {
                     self.sectors.on_health(self.sector, health.clone());
+                }
+
+                let term = claim.coordinator.term;
+                if is_private
+                    && roster.nodes.len() > members::FEW_MEMBERS
+                    && self
+                        .summary_repeats
+                        .skips(term, &summary, health.as_deref())
+                {
+                    return;
                 }
 
                 let message = SectorGossip::Summary {

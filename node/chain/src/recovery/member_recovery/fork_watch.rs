@@ -111,7 +111,7 @@ impl ForkWatch {
         } else {
             // Compare periodically even if blocks arrive, because they arrive on both sides of a
             // fork.
-            ledger.reader().roster().survey_interval_ms()
+            ledger.survey_interval_ms()
         };
 
         if has_arrival

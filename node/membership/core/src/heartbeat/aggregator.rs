@@ -15,6 +15,10 @@ use super::{
 /// Minimum interval between forwards. A cluster lead forwards batches immediately, up to ten times
 /// per second.
 pub const FORWARD_GAP_US: i64 = 100_000;
+/// A lead with more than `FEW_HOSTS` collects batches that report no change for this long. Their
+/// messages would otherwise be mostly headers.
+const UNCHANGED_GAP_US: i64 = 500_000;
+const FEW_HOSTS: usize = 32;
 /// Maximum interval between forwards. An empty message is sent as a keep-alive.
 pub const FORWARD_EVERY_US: i64 = 1_000_000;
 /// A host is suspected after three missed heartbeats.
@@ -42,6 +46,10 @@ pub fn is_plausible_forward(batches: &[SignedHostBatch]) -> bool {
     let mut hosts = BTreeSet::new();
     batches.len() <= MAX_ENTRY_BATCHES
         && batches.iter().all(|signed| hosts.insert(signed.batch.host))
+}
+
+const fn is_unchanged(signed: &SignedHostBatch) -> bool {
+    matches!(signed.batch.kind, BatchKind::Delta { .. }) && signed.batch.reports.is_empty()
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -147,10 +155,12 @@ impl HeartbeatAggregator {
     }
 
     fn next_forward(&self) -> MeshTimeUs {
-        let gap_us = if self.pending.len() > 0 {
-            FORWARD_GAP_US
-        } else {
+        let gap_us = if self.pending.len() == 0 {
             FORWARD_EVERY_US
+        } else if self.hosts.len() > FEW_HOSTS && self.pending.iter().all(is_unchanged) {
+            UNCHANGED_GAP_US
+        } else {
+            FORWARD_GAP_US
         };
         self.forwarded
             .map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(gap_us))

@@ -259,6 +259,21 @@ fn slightly_early_poll_sends_keep_alive() {
 }
 
 #[test]
+fn only_unchanged_heartbeats_of_many_hosts_wait() {
+    let wait_us = |hosts: u64, reports| {
+        let mut aggregator = HeartbeatAggregator::new();
+        aggregator.set_hosts(&(1..=hosts).map(NodeId).collect(), T0);
+        aggregator.poll(T0);
+        let heartbeat = batch(1, 2, BatchKind::Delta { base: 1 }, T0, reports);
+        aggregator.push(verified(heartbeat), T0);
+        aggregator.next_update().unwrap().since_us(T0)
+    };
+    assert_eq!(wait_us(64, Vec::new()), 500_000);
+    assert_eq!(wait_us(64, vec![report(10, 1)]), FORWARD_GAP_US);
+    assert_eq!(wait_us(8, Vec::new()), FORWARD_GAP_US);
+}
+
+#[test]
 fn forwarding_is_immediate_but_rate_limited() {
     let mut aggregator = HeartbeatAggregator::new();
     aggregator.set_hosts(&BTreeSet::from([NodeId(1)]), T0);

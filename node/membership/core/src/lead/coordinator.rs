@@ -138,6 +138,11 @@ impl SectorCoordinator {
         self.lease_manager.set_members(clusters, others, now);
     }
 
+    /// Sets the nodes that should lead no cluster. See [`LeaseManager::set_busy`].
+    pub fn set_busy(&mut self, busy: BTreeSet<NodeId>) {
+        self.lease_manager.set_busy(busy);
+    }
+
     /// Sets the number of sectors in the mesh. See [`summary_period_us`].
     pub fn set_sectors(&mut self, sectors: usize) {
         self.summary_period_us = summary_period_us(sectors);

@@ -26,11 +26,12 @@ const REPROPOSE_AFTER_US: i64 = 1_000_000;
 ///
 /// The order of preference is: the current lead while it is alive, its deputy, the least loaded
 /// live host of the cluster, and then another node of the sector. Deputies are selected in the same
-/// way.
+/// way. A busy node leads only while no other one can.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseManager {
     clusters: BTreeMap<ClusterId, BTreeMap<NodeId, u32>>,
     others: BTreeSet<NodeId>,
+    busy: BTreeSet<NodeId>,
     seen: BTreeMap<NodeId, MeshTimeUs>,
     proposed: BTreeMap<ClusterId, (FencingToken, MeshTimeUs)>,
 }
@@ -102,6 +103,11 @@ impl LeaseManager {
         for node in newcomers {
             self.on_seen(node, now);
         }
+    }
+
+    /// Sets the nodes that have other costly roles. They leave their leases to their deputies.
+    pub fn set_busy(&mut self, busy: BTreeSet<NodeId>) {
+        self.busy = busy;
     }
 
     /// Resets the state after this node became the coordinator. All candidates are assumed to be
@@ -247,8 +253,13 @@ impl LeaseManager {
                 .map(|lead| (lead, now));
         };
 
+        let deputy = old.deputy.filter(|deputy| {
+            self.may_lead(cluster, *deputy) && self.is_live(*deputy, now, CANDIDATE_SILENT_AFTER_US)
+        });
+
         // Renew the lease of a lead that is alive.
-        let belongs = self.may_lead(cluster, old.lead);
+        let is_relieved = deputy.is_some_and(|deputy| self.relieves(deputy, old.lead));
+        let belongs = self.may_lead(cluster, old.lead) && !is_relieved;
         if belongs && self.is_live(old.lead, now, LEAD_SILENT_AFTER_US) {
             // A negative age shows that mesh time has gone back.
             let due = !(-LEASE_US..renew_us).contains(&since_granted_us(old, now));
@@ -265,9 +276,6 @@ impl LeaseManager {
             return None;
         }
 
-        let deputy = old.deputy.filter(|deputy| {
-            self.may_lead(cluster, *deputy) && self.is_live(*deputy, now, CANDIDATE_SILENT_AFTER_US)
-        });
         let lead = deputy.or_else(|| self.pick(cluster, loads, now, |node| node != old.lead));
         // Fall back to the old lead, if it is still a live candidate, rather than leave the cluster
         // without one.
@@ -285,10 +293,15 @@ impl LeaseManager {
     ) -> Option<NodeId> {
         let current = old.and_then(|old| old.deputy).filter(|deputy| {
             *deputy != lead
+                && !self.busy.contains(deputy)
                 && self.may_lead(cluster, *deputy)
                 && self.is_live(*deputy, now, CANDIDATE_SILENT_AFTER_US)
         });
         current.or_else(|| self.pick(cluster, loads, now, |node| node != lead))
+    }
+
+    fn relieves(&self, deputy: NodeId, lead: NodeId) -> bool {
+        self.busy.contains(&lead) && !self.busy.contains(&deputy)
     }
 
     fn may_lead(&self, cluster: ClusterId, node: NodeId) -> bool {
@@ -299,9 +312,9 @@ impl LeaseManager {
                 .is_some_and(|hosts| hosts.contains_key(&node))
     }
 
-    /// Picks the cluster's live host with the fewest leases. Ties go to the host with the most
-    /// agents in the cluster, then to the lowest id. Falls back to another node of the sector if no
-    /// host is live.
+    /// Picks the cluster's live host with the fewest leases, and a busy one last. Ties go to the
+    /// host with the most agents in the cluster, then to the lowest id. Falls back to another node
+    /// of the sector if no host is live.
     fn pick(
         &self,
         cluster: ClusterId,
@@ -313,7 +326,8 @@ impl LeaseManager {
             |node: &NodeId| accept(*node) && self.is_live(*node, now, CANDIDATE_SILENT_AFTER_US);
         let load = |node: &NodeId| {
             let leads = loads.leads.get(node).copied().unwrap_or(0);
-            (leads, loads.deputies.get(node).copied().unwrap_or(0))
+            let deputies = loads.deputies.get(node).copied().unwrap_or(0);
+            (self.busy.contains(node), leads, deputies)
         };
 
         let hosts = self.clusters.get(&cluster).into_iter().flatten();

@@ -288,6 +288,37 @@ fn only_dead_lead_is_replaced_within_10s() {
 }
 
 #[test]
+fn busy_lead_hands_over_without_a_pause_but_leads_if_nobody_else_can() {
+    let mut manager = manager(&[1, 2, 3], &[]);
+    let mut table = LeaseTable::new();
+    let mut index = 0;
+    let mut holders = Vec::new();
+    for step in 0..900 {
+        let now = T0.plus_us(step * 100_000);
+        if step == 100 {
+            manager.set_busy(BTreeSet::from([NodeId(1), NodeId(2)]));
+        }
+        let alive = if step < 400 { 1..=3 } else { 1..=2 };
+        for node in alive {
+            manager.on_seen(NodeId(node), now);
+        }
+        commit(&mut manager, &mut table, &mut index, now);
+        holders.push(table.holder(CLUSTER, now).map(|(node, _)| node.0));
+    }
+
+    let mut while_alive = holders[..400].to_vec();
+    while_alive.dedup();
+    while_alive.retain(Option::is_some);
+    assert_eq!(while_alive, [Some(1), Some(3)]);
+    let pause = holders[..400].iter().filter(|it| it.is_none()).count();
+    assert!(
+        pause as i64 * 100_000 <= DEPUTY_MARGIN_US + 100_000,
+        "{pause}"
+    );
+    assert!(holders[700..].iter().all(|it| matches!(it, Some(1 | 2))));
+}
+
+#[test]
 fn sector_node_leads_cluster_without_live_hosts() {
     let mut manager = manager(&[1], &[8, 9]);
     manager.on_down(NodeId(1));

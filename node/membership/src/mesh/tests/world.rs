@@ -156,6 +156,9 @@ impl MeshLedger for TestLedger {
     fn validators(&self) -> Result<Vec<NodeId>, StateError> {
         Ok(vec![NodeId(1)])
     }
+    fn leader(&self) -> Option<NodeId> {
+        Some(NodeId(1))
+    }
     fn submit(&self, _now: TimeMs, signed: SignedTransaction) -> Result<TxId, SubmitError> {
         let id = signed.id();
         if !self.recorded.lock().contains(&id) {
