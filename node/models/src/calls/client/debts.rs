@@ -15,7 +15,7 @@ use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::operation::{EscrowOpen, EscrowRelease, MAX_INTENSITY_MG_PER_KWH, Operation};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{EscrowId, NodeId, Purpose, Skill, TxId, Uftns};
+use mesh30k_ledger::types::{EscrowId, NodeId, Purpose, Skill, TimeMs, TxId, Uftns};
 use mesh30k_models_core::calls::CREDIT_TOKENS;
 use mesh30k_payments::Payment;
 use mesh30k_payments::payment::{Action, ESCROW_MS, Opening, Stage};
@@ -34,6 +34,8 @@ use super::allowances::Allowances;
 use super::directory::Server;
 use super::escrows::Escrows;
 use super::link::{Link, LinkError};
+use super::reservation::PAYMENT_FEES_UFTNS;
+use super::unpaid::Unpaid;
 use crate::calls::wire::{GetReceipt, ModelRequest, Paid, Refusable, Terms};
 
 /// Number of unpaid tokens that triggers a payment. It is half the credit, so that the payment is
@@ -61,6 +63,8 @@ struct Debt {
     /// Wakes the payment task before [`PAYMENT_DELAY`] is over.
     due: Arc<Notify>,
     failure: Option<Failure>,
+    /// When the wallet got the transaction whose outcome the payment awaits.
+    submitted_at: Option<TimeMs>,
 }
 
 /// The state of one payment, kept across its retries.
@@ -147,9 +151,33 @@ impl Debts {
         self.pay_now(server);
     }
 
-    /// Returns the latest error of the pending payment to `server`.
-    pub(super) fn failure(&self, server: Server) -> Option<Failure> {
-        self.with_debt(server, |debt| debt.failure.clone())?
+    /// Describes the pending payment to `server`.
+    pub(super) fn unpaid(&self, server: Server) -> Result<Unpaid, Failure> {
+        let payer = self.services.account();
+        let reader = self.services.ledger.reader();
+        let account = reader.read(|state| query::account(state, &payer))?;
+        let needed = self.total().saturating_add(Uftns(PAYMENT_FEES_UFTNS));
+
+        let pending = self.with_debt(server, |debt| (debt.submitted_at, debt.failure.clone()));
+        let (submitted_at, failure) = pending.unwrap_or_default();
+        Ok(Unpaid {
+            stopped: self.stopped(),
+            submitted_ms: submitted_at.map(|at| monotonic().since_ms(at)),
+            lacks_funds: account.unwrap_or_default().balance < needed,
+            failure,
+        })
+    }
+
+    /// Returns why this node follows no blocks, and so completes no payment, until its owner acts.
+    pub(super) fn stopped(&self) -> Option<String> {
+        let ledger = &self.services.ledger;
+        if let Ok(Some(outdated)) = ledger.reader().outdated() {
+            return Some(outdated.to_string());
+        }
+        ledger
+            .halt_state()
+            .reason()
+            .or_else(|| ledger.disk().refusal())
     }
 
     /// Returns the price of all unpaid tokens.
@@ -341,7 +369,10 @@ impl Debts {
                         }
                         Ok(())
                     };
+
+                    self.set_submitted_at(server, Some(monotonic()));
                     payment.on_answer(submit(&self.services, *operation, on_signed).await);
+                    self.set_submitted_at(server, None);
                 }
                 Action::Commit(opening) => {
                     stage = Stage::Opened(opening);
@@ -359,6 +390,12 @@ impl Debts {
                     return paid.map(|paid| paid.release);
                 }
             }
+        }
+    }
+
+    fn set_submitted_at(&self, server: Option<Server>, at: Option<TimeMs>) {
+        if let Some(server) = server {
+            self.with_debt(server, |debt| debt.submitted_at = at);
         }
     }
 

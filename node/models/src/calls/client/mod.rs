@@ -7,7 +7,7 @@
 //! 3. The session sends the request over a `link`, and reads the answer in batches. Before the
 //!    first token, it fails over to another server.
 //! 4. The caller reads the batches from its [`Answer`].
-//! 5. `debts` pays the host in the background.
+//! 5. `debts` pays the host in the background. If that fails, `unpaid` decides who is at fault.
 
 mod allowances;
 mod answer;
@@ -22,6 +22,7 @@ mod reservation;
 mod session;
 mod settings;
 mod shared_scores;
+mod unpaid;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -18,7 +18,7 @@ use super::directory::Server;
 use super::group::CallGroup;
 
 /// The fees of one payment, at about twice the minimum base fee.
-const PAYMENT_FEES_UFTNS: u64 = 100;
+pub(super) const PAYMENT_FEES_UFTNS: u64 = 100;
 /// A reservation grows by this many tokens at a time, if the budget allows.
 const STEP_TOKENS: u32 = 1_024;
 

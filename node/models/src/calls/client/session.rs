@@ -34,6 +34,7 @@ use super::answer::Update;
 use super::directory::Server;
 use super::link::{LinkError, RETRY_PAUSE};
 use super::reservation::Reservation;
+use super::unpaid::Cause;
 use super::{ModelCall, Shared};
 use crate::calls::host::MEASURED_TOKENS_MIN;
 use crate::calls::wire::{Batch, CallId, Close, Completed, Consumption, READ_TIME, Terms};
@@ -105,6 +106,8 @@ enum Ending {
 /// The reason why an attempt has no complete answer.
 enum AttemptError {
     Error(Failure),
+    /// This node cannot pay, so only a free server could answer.
+    CannotPay(Failure),
     /// The model server's own error, which another server may not have.
     Status(Head, Vec<u8>),
     Cancelled,
@@ -115,6 +118,7 @@ impl AttemptError {
     fn reason(&self) -> String {
         match self {
             Self::Error(failure) => format!("{:?}", failure.code),
+            Self::CannotPay(failure) => format!("cannot pay: {:?}", failure.code),
             Self::Status(head, _) => format!("status {}", head.status),
             Self::Cancelled => "cancelled".to_owned(),
         }
@@ -173,8 +177,9 @@ impl Session {
         let mut last_error = None;
         let mut last_status = None;
         let mut unsupported = None;
+        let mut can_pay = true;
         while tried.len() < SERVERS_MAX {
-            let server = match self.choose(address, &tried).await {
+            let server = match self.choose(address, &tried, can_pay).await {
                 Ok(Some(server)) => server,
                 Err(error) if tried.is_empty() => return Err(error),
                 _ => break,
@@ -193,6 +198,17 @@ impl Session {
                     unsupported = Some((server, head, bytes))
                 }
                 Err(AttemptError::Status(head, bytes)) => last_status = Some((server, head, bytes)),
+                Err(AttemptError::CannotPay(error)) if has_begun => {
+                    return Err(match error.code {
+                        FailureCode::Budget => error,
+                        _ => Failure::incomplete(format!("the answer is incomplete: {error}")),
+                    });
+                }
+                Err(AttemptError::CannotPay(error)) => {
+                    can_pay = false;
+                    last_status = None;
+                    last_error = Some(error);
+                }
                 Err(AttemptError::Error(error)) => match error.code {
                     FailureCode::Budget if has_begun => return Err(error),
                     code if has_begun => {
@@ -249,12 +265,17 @@ impl Session {
         &self,
         address: ModelAddress,
         tried: &BTreeSet<AgentId>,
+        can_pay: bool,
     ) -> Result<Option<Server>, Failure> {
         let mut servers = match self.call.host {
             Some(host) => Box::pin(self.servers_on(host, address)).await?,
             None => self.servers_in_service(address, tried.is_empty()).await?,
         };
         servers.retain(|server| self.is_affordable(server) && !tried.contains(&server.terms.agent));
+        if !can_pay {
+            let me = self.shared.context.services.me();
+            servers.retain(|server| server.host == me || server.terms.rate.is_zero());
+        }
 
         // The request's needs only rank servers, so they are not worked out for a single one.
         let needs = match servers.len() {
@@ -579,6 +600,7 @@ impl Attempt<'_> {
                 FailureCode::Forbidden if is_own => false,
                 code => code.retry() != Retry::Never,
             },
+            AttemptError::CannotPay(_) => false,
             AttemptError::Status(head, _) => matches!(head.status, 401 | 403 | 429 | 502..=504),
             AttemptError::Cancelled => {
                 self.meter.is_none() && monotonic().since_ms(self.progress) > PATIENCE_MS
@@ -869,7 +891,7 @@ impl Attempt<'_> {
 
     /// Starts a payment if the host waits for one, and fails if the host has sent nothing for too
     /// long.
-    fn check_progress(&mut self, batch: &Batch) -> Result<(), Failure> {
+    fn check_progress(&mut self, batch: &Batch) -> Result<(), AttemptError> {
         let debts = &self.session.shared.debts;
         let waited_ms = monotonic().since_ms(self.progress);
         if !batch.bytes.is_empty() {
@@ -886,23 +908,23 @@ impl Attempt<'_> {
             None => {}
         }
 
-        if unpaid_ms > Some(PAYMENT_WAIT_MS) {
-            let failure = debts.failure(self.server).unwrap_or_else(|| {
-                Failure::budget(
-                    "it claims more tokens than this node has read, and forgets such a debt after \
-                     ten minutes",
-                )
-            });
-            return Err(failure.context(format_args!(
-                "node {} waits for a payment",
-                self.server.host
-            )));
+        // A node that cannot pay waits only for the sake of an answer that has begun.
+        let is_hopeless =
+            unpaid_ms > Some(DEMAND_MS) && self.meter.is_none() && debts.stopped().is_some();
+        if is_hopeless || unpaid_ms > Some(PAYMENT_WAIT_MS) {
+            return Err(
+                match debts
+                    .unpaid(self.server)
+                    .map(|it| it.cause(self.server.host))
+                {
+                    Ok(Cause::Host(failure)) => AttemptError::Error(failure),
+                    Ok(Cause::Local(failure)) | Err(failure) => AttemptError::CannotPay(failure),
+                },
+            );
         }
         if waited_ms > STALL_MAX_MS {
-            return Err(Failure::unavailable(format!(
-                "the host has sent nothing for {}",
-                SpanMs(STALL_MAX_MS)
-            )));
+            let silence = format!("the host has sent nothing for {}", SpanMs(STALL_MAX_MS));
+            return Err(Failure::unavailable(silence).into());
         }
         Ok(())
     }
