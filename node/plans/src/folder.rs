@@ -217,14 +217,14 @@ fn inaccessible(verb: &str, folder: &Path, error: &io::Error) -> Failure {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::fs;
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 
     use super::*;
 
     /// Returns a directory with a secret, and a folder in it that contains the data directory.
-    pub(super) fn scene() -> (tempfile::TempDir, Folder) {
+    pub(crate) fn scene() -> (tempfile::TempDir, Folder) {
         let outside = tempfile::tempdir().unwrap();
         let path = outside.path().canonicalize().unwrap().join("folder");
         fs::create_dir_all(path.join("data/keys")).unwrap();

@@ -20,6 +20,7 @@ use super::{Entry, Folder, RULES, check, failure, if_exists, walk};
 /// Holds the files that runs have replaced. A plan cannot reach it, because it is hidden.
 const REPLACED_DIR: &str = ".replaced";
 const IGNORE_FILE: &str = ".replaced/.gitignore";
+const IGNORE_ALL: &[u8] = b"*\n";
 
 /// What an undo has done to a file.
 #[derive(Debug, PartialEq, Eq)]
@@ -180,7 +181,7 @@ impl Folder {
         let [usual, further] = copy_names(run, path, original);
         let is_taken = if_exists(&usual, root.file(usual.as_ref()))?.is_some();
         let name = if is_taken { further } else { usual };
-        match root.create(IGNORE_FILE.as_ref(), b"*\n") {
+        match root.create(IGNORE_FILE.as_ref(), IGNORE_ALL) {
             Ok(()) | Err(ConfinedError::Exists(_)) => {}
             Err(error) => return Err(failure("write", IGNORE_FILE, error)),
         }
@@ -210,8 +211,14 @@ impl Folder {
         Ok(None)
     }
 
-    /// Deletes the copy of `original`, and the directories that held nothing else.
-    fn discard_copy(&self, run: Hash, path: &str, original: BlobRef) -> Result<(), Failure> {
+    /// Deletes the copy of `original`, and the directories that held nothing else. A file with any
+    /// other content stays.
+    pub(crate) fn discard_copy(
+        &self,
+        run: Hash,
+        path: &str,
+        original: BlobRef,
+    ) -> Result<(), Failure> {
         let Some((name, _)) = self.find_copy(run, path, original)? else {
             return Ok(());
         };
@@ -274,15 +281,20 @@ fn delete_copy(root: &ConfinedDir, name: &str) -> Result<(), ConfinedError> {
     }
 
     let has_copies = root
-        .directory(REPLACED_DIR.as_ref())?
-        .names()?
-        .nth(1)
-        .is_some();
-    if !has_copies {
+        .directory(REPLACED_DIR.as_ref())
+        .and_then(|directory| Ok(directory.names()?.nth(1).is_some()))
+        .unwrap_or(true);
+    if !has_copies && has_own_ignore_file(root) {
         root.remove(IGNORE_FILE.as_ref())?;
         root.remove_if_empty(REPLACED_DIR.as_ref())?;
     }
     Ok(())
+}
+
+/// Returns whether [`IGNORE_FILE`] exists, and nobody has edited it.
+fn has_own_ignore_file(root: &ConfinedDir) -> bool {
+    let file = root.file(IGNORE_FILE.as_ref());
+    file.is_ok_and(|file| content_of(file) == Ok(BlobRef::of(IGNORE_ALL)))
 }
 
 #[cfg(test)]

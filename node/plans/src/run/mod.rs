@@ -28,6 +28,7 @@
 mod cache;
 mod changes;
 mod context;
+mod copies;
 mod debug_log;
 mod dispatch;
 mod driver;

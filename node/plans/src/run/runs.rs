@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{FileState, RunRow, RunState};
@@ -13,10 +14,13 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::value::{RawValue, to_raw_value};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
+use super::copies::Copies;
 use super::debug_log::run_span;
 use super::driver::{Driver, MESSAGES_MAX};
 use super::handle::Run;
@@ -27,6 +31,7 @@ use super::view::View;
 use super::worker::Worker;
 use crate::actions::describe_argument;
 use crate::error::PlanError;
+use crate::folder::Folder;
 use crate::prepared::{Definition, Prepared};
 use crate::services::{Services, blocking, now};
 
@@ -34,6 +39,8 @@ use crate::services::{Services, blocking, now};
 const ACTIVE_MAX: usize = 100;
 /// The node remembers at most this many runs. The oldest ones that have ended are deleted first.
 const RUNS_MAX: usize = 500;
+/// Maximum time that a start waits for the write lock, in order to delete an old run's copies.
+const WRITE_LOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// The runs of this node. Clones share the same state.
 #[derive(Clone)]
@@ -372,8 +379,12 @@ impl Runs {
                 // A failed run without a driver could not be restored. It stays until a person
                 // cancels it.
                 tracing::debug!(parent: &run_span(id), runs_max = RUNS_MAX, "deleting an old run to make room");
-                self.forget(id);
-                surplus -= 1;
+                // While the write lock is busy, the old runs stay until a later start.
+                surplus = if self.forget_with_copies(id) {
+                    surplus - 1
+                } else {
+                    0
+                };
             }
         }
 
@@ -399,6 +410,47 @@ impl Runs {
             }
         }
         Ok(())
+    }
+
+    /// Deletes a run's copies of replaced files, and then the run. Returns `false`, and deletes
+    /// nothing, if the write lock stays busy.
+    fn forget_with_copies(&self, id: Hash) -> bool {
+        let deleted = match Copies::of(&self.context.stored(id)) {
+            Ok(copies) if copies.is_empty() || self.shares_short_id(id) => Ok(()),
+            Ok(copies) => {
+                let lock = async { timeout(WRITE_LOCK_WAIT, self.context.writing.lock()).await };
+                let Ok(_write_guard) = Handle::current().block_on(lock) else {
+                    return false;
+                };
+                self.folder_of(id).and_then(|folder| copies.delete(&folder))
+            }
+            Err(failure) => Err(failure),
+        };
+
+        // A folder that is gone or closed must not make the node remember its runs forever.
+        if let Err(failure) = deleted {
+            tracing::warn!(
+                rate_limited = true,
+                run = %id.short(),
+                %failure,
+                "cannot delete an old run's copies in .replaced"
+            );
+        }
+        self.forget(id);
+        true
+    }
+
+    /// Returns whether another run has the same directory in `.replaced/`, and may need its copies.
+    fn shares_short_id(&self, id: Hash) -> bool {
+        let short = id.short();
+        self.lock()
+            .keys()
+            .any(|other| *other != id && other.short() == short)
+    }
+
+    fn folder_of(&self, id: Hash) -> Result<Folder, Failure> {
+        let (definition, _) = load_definition(&self.context.stored(id))?;
+        Folder::open(&self.context.services, &definition.folder)
     }
 
     fn forget(&self, id: Hash) {
