@@ -40,8 +40,8 @@ use crate::data_sets::DataSets;
 use crate::diagnosis::native_findings;
 use crate::executor::{Executor, JobTable};
 use crate::gpu_readings;
-use crate::history::History;
 use crate::history::call_log::{CallLog, Writer};
+use crate::history::{History, Listings};
 use crate::host::{Host, HostedWork};
 use crate::machine::Machine;
 use crate::requester::{Context, NewTask, Outlook, PoolView, Task, TaskError, Tasks, Uploads};
@@ -78,6 +78,7 @@ pub struct TaskHandle {
     tasks: Arc<Tasks>,
     pool: Arc<PoolView>,
     calls: CallLog,
+    listings: Listings,
     contexts: Arc<ContextService>,
     tunnels: Arc<JobTunnels>,
 }
@@ -164,6 +165,7 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
         tasks,
         pool,
         calls,
+        listings: Listings::default(),
         contexts,
         tunnels,
     };
@@ -305,6 +307,7 @@ impl TaskHandle {
         History {
             tasks: Arc::clone(&self.tasks),
             calls: self.calls.clone(),
+            listings: self.listings.clone(),
             viewer,
         }
     }

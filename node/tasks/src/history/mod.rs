@@ -1,30 +1,62 @@
 //! One history of the work that this node has requested: tasks, damaged tasks and model calls.
 
 pub mod call_log;
+mod cursors;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
-use mesh30k_api::tasks::{CancelRequest, PartRow, PartStatus, TaskFilter, TaskPage};
+use mesh30k_api::tasks::{
+    CancelRequest, PartRow, PartStatus, TASKS_PAGE_MAX, TaskFilter, TaskPage,
+};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_models_core::calls::CallRecord;
+use mesh30k_tasks_core::filter::TaskSummary;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 use mesh30k_types::caller::{Caller, Payer};
 
 use self::call_log::CallLog;
+use self::cursors::Cursors;
 use crate::requester::{DamagedTask, Task, TaskError, Tasks};
 use crate::services::blocking;
 
 pub(crate) const ALL_IDS: RangeInclusive<Hash> = Hash::ZERO..=Hash([u8::MAX; 32]);
+/// How long the rest of a list waits for the request of its next page.
+const CURSOR_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The history as one client sees it. The owner sees everything. For a spending token, other
 /// clients' work does not exist. In all methods, `prefix` is the start of an id, in hexadecimal.
 pub struct History {
     pub(crate) tasks: Arc<Tasks>,
     pub(crate) calls: CallLog,
+    pub(crate) listings: Listings,
     pub(crate) viewer: Caller,
+}
+
+/// The rest of each long list that a client is reading. Clones share the same state.
+#[derive(Clone, Default)]
+pub(crate) struct Listings(Cursors<PageRequest, Listing>);
+
+/// Identifies a page, whatever its size.
+#[derive(PartialEq)]
+struct PageRequest {
+    viewer: Caller,
+    filter: TaskFilter,
+    before: Option<Position>,
+}
+
+/// The result of one scan of the history.
+#[derive(Default)]
+struct Listing {
+    /// The matching entries that no page has had yet, oldest first.
+    entries: Vec<Entry>,
+    queued: usize,
+    running: usize,
+    /// True if a scan costs more than a page, so that the next page should not repeat it.
+    is_long: bool,
 }
 
 /// Orders the entries: by time, then by sequence number, then by id.
@@ -40,6 +72,10 @@ impl History {
     /// Returns the newest `limit` entries that match a filter and are older than the entry
     /// `before`.
     ///
+    /// In a long history, a page that directly follows another one continues that page's scan, so
+    /// that reading all pages takes linear time. Its statuses are current, but its counts are those
+    /// of the scan.
+    ///
     /// # Errors
     /// Fails if `before` is not an entry.
     pub async fn page(
@@ -52,7 +88,12 @@ impl History {
             .map(|prefix| self.find(&prefix))
             .transpose()?
             .map(|entry| entry.position());
-        Ok(blocking(move || self.scan(&filter, before, limit)).await)
+        let request = PageRequest {
+            viewer: self.viewer,
+            filter,
+            before,
+        };
+        Ok(blocking(move || self.read_page(request, limit)).await)
     }
 
     /// Cancels the selected tasks that have not ended, and returns their ids once that is on disk.
@@ -72,7 +113,7 @@ impl History {
     /// # Errors
     /// Fails unless exactly one entry matches.
     pub fn status(&self, prefix: &str) -> Result<TaskStatus, TaskError> {
-        Ok(self.status_of(self.find(prefix)?))
+        Ok(self.status_of(&self.find(prefix)?))
     }
 
     /// Returns a task's status as this client may see it. Only the submitter gets the output
@@ -148,31 +189,81 @@ impl History {
         }
     }
 
-    /// Visits every entry, but holds only one page of statuses.
-    fn scan(&self, filter: &TaskFilter, before: Option<Position>, limit: usize) -> TaskPage {
-        let mut page = TaskPage::default();
-        let mut newest = BTreeMap::new();
-        for entry in self.within(&ALL_IDS) {
-            let position = entry.position();
-            let is_own = self.viewer.is_same_person(entry.submitter());
-            let status = self.status_of(entry);
-            if !filter.matches(&status, is_own) {
-                continue;
-            }
+    fn read_page(&self, request: PageRequest, limit: usize) -> TaskPage {
+        let kept = self.listings.0.take(&request);
+        let mut listing = kept.unwrap_or_else(|| self.scan(&request));
 
-            page.queued += usize::from(status.state == TaskState::Queued);
-            page.running += usize::from(status.state == TaskState::Running);
-            if before.is_none_or(|before| position < before) {
-                newest.insert(position, Box::new(status));
-            }
-            if newest.len() > limit {
-                newest.pop_first();
-                page.older += 1;
+        let mut tasks = Vec::new();
+        let mut last = None;
+        while tasks.len() < limit
+            && let Some(entry) = listing.entries.pop()
+        {
+            // The task may have changed since the scan.
+            let is_own = self.viewer.is_same_person(entry.submitter());
+            let status = self.status_of(&entry);
+            if request.filter.matches(&status, is_own) {
+                last = Some(entry.position());
+                tasks.push(status);
             }
         }
 
-        page.tasks = newest.into_values().rev().map(|status| *status).collect();
+        let page = TaskPage {
+            tasks,
+            older: listing.entries.len(),
+            queued: listing.queued,
+            running: listing.running,
+        };
+        if listing.is_long && page.older > 0 && last.is_some() {
+            let next = PageRequest {
+                before: last,
+                ..request
+            };
+            self.listings.0.keep(next, listing, CURSOR_LIFETIME);
+        }
         page
+    }
+
+    /// Visits every entry, but builds the status of no task.
+    fn scan(&self, request: &PageRequest) -> Listing {
+        let entries = self.within(&ALL_IDS);
+        let mut listing = Listing {
+            is_long: entries.len() > TASKS_PAGE_MAX,
+            ..Listing::default()
+        };
+
+        for entry in entries {
+            let Some(outcome) = self.outcome_if_matching(&entry, &request.filter) else {
+                continue;
+            };
+            listing.queued += usize::from(outcome == TaskState::Queued);
+            listing.running += usize::from(outcome == TaskState::Running);
+            if request
+                .before
+                .is_none_or(|before| entry.position() < before)
+            {
+                listing.entries.push(entry);
+            }
+        }
+
+        listing.entries.sort_by_cached_key(Entry::position);
+        listing
+    }
+
+    fn outcome_if_matching(&self, entry: &Entry, filter: &TaskFilter) -> Option<TaskState> {
+        let is_own = self.viewer.is_same_person(entry.submitter());
+        let Entry::Task(task) = entry else {
+            let status = self.status_of(entry);
+            return filter.matches(&status, is_own).then_some(status.outcome());
+        };
+
+        let submission = task.submission();
+        let summary = TaskSummary {
+            name: submission.spec.options.name.as_deref(),
+            label: &submission.spec.label,
+            outcome: task.outcome(),
+            token: submission.token_name,
+        };
+        filter.matches(summary, is_own).then_some(summary.outcome)
     }
 
     fn select(&self, request: &CancelRequest) -> Result<Vec<Task>, TaskError> {
@@ -183,19 +274,15 @@ impl History {
             CancelRequest::Filter(filter) => filter,
         };
 
-        let matching = |entry| match entry {
-            Entry::Task(task)
-                if filter.matches(&task.status(), self.viewer.is_same_person(task.submitter())) =>
+        let mut selected = Vec::new();
+        for entry in self.within(&ALL_IDS) {
+            if self.outcome_if_matching(&entry, filter).is_some()
+                && let Entry::Task(task) = entry
             {
-                Some(task)
+                selected.push(task);
             }
-            _ => None,
-        };
-        Ok(self
-            .within(&ALL_IDS)
-            .into_iter()
-            .filter_map(matching)
-            .collect())
+        }
+        Ok(selected)
     }
 
     fn find(&self, prefix: &str) -> Result<Entry, TaskError> {
@@ -250,10 +337,10 @@ impl History {
             .collect()
     }
 
-    fn status_of(&self, entry: Entry) -> TaskStatus {
+    fn status_of(&self, entry: &Entry) -> TaskStatus {
         match entry {
-            Entry::Task(task) => self.status_of_task(&task),
-            Entry::Damaged(task) => task.status,
+            Entry::Task(task) => self.status_of_task(task),
+            Entry::Damaged(task) => task.status.clone(),
             Entry::ModelCall(call) => call.status(self.tasks.context().services.account()),
         }
     }
@@ -262,11 +349,10 @@ impl History {
 impl Entry {
     fn position(&self) -> Position {
         match self {
-            Self::Task(task) => (
-                task.submission().at,
-                task.submission().sequence,
-                task.submission().spec.id,
-            ),
+            Self::Task(task) => {
+                let submission = task.submission();
+                (submission.at, submission.sequence, submission.spec.id)
+            }
             Self::Damaged(task) => (task.status.created, 0, task.status.id),
             Self::ModelCall(call) => (call.created, 0, call.id),
         }

@@ -65,6 +65,12 @@ impl TaskRecord {
         self.group_status().is_some_and(|group| group.is_met())
     }
 
+    /// Returns the state to show to a user, which is `Failed` if a required part has a non-zero exit
+    /// code.
+    pub fn outcome(&self) -> crate::status::TaskState {
+        self.state.outcome(self.group_status(), self.parts_failed())
+    }
+
     /// Describes the first part that has failed, for a task whose parts are ranks.
     pub fn failure_of_rank(&self) -> Option<Failure> {
         let rank = *self.failed.first()?;
