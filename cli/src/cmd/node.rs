@@ -15,6 +15,7 @@ mod profile;
 mod recover;
 mod resources;
 mod rotate;
+mod runtime;
 mod service;
 pub(crate) mod timekeeping;
 mod token;
@@ -34,7 +35,7 @@ use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::AccountId;
 use mesh30k_node::{Node as RunningNode, Progress, data_format};
 use mesh30k_runtime::output::flush_log;
-use mesh30k_runtime::{priority, telemetry};
+use mesh30k_runtime::telemetry;
 use mesh30k_terminal::sentence;
 use mesh30k_text::CommandLine;
 use serde::Serialize;
@@ -487,11 +488,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     mesh30k_publisher::service::start(config, gateway.clone())?;
 
     let emulation = emulation(&config.agents)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .on_thread_start(priority::lower_thread_priority)
-        .build()
-        .context("starting the runtime")?;
+    let runtime = runtime::start().context("starting the runtime")?;
 
     let ended = runtime.block_on(async {
         let mut signals = Signals::listen()?;
