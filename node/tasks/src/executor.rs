@@ -3,6 +3,7 @@
 mod archive;
 mod calls;
 mod checkpoint;
+mod environment;
 mod jobs;
 mod listings;
 mod live_runs;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
 use mesh30k_api::routes;
-use mesh30k_api::tasks::{Bill, PartRow, TaskState, TaskStatus};
+use mesh30k_api::tasks::{Bill, PartRow, PartStatus, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::types::SpanMs;
@@ -440,7 +440,6 @@ fn stdout(client: &ApiClient, task: &TaskStatus, row: &PartRow) -> Result<Option
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_api::tasks::PartStatus;
     use mesh30k_ledger::types::Uftns;
 
     use super::*;

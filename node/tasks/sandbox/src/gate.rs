@@ -70,6 +70,12 @@ impl StartGate {
         *stage == Stage::Withdrawn
     }
 
+    /// Returns whether the run was withdrawn without being asked to stop, as for a move to another
+    /// host.
+    pub fn has_moved(&self) -> bool {
+        *self.stage.lock() == Stage::Withdrawn && !*self.stopping.borrow()
+    }
+
     /// Returns whether the run has started.
     pub fn has_started(&self) -> bool {
         *self.stage.lock() == Stage::Started
@@ -170,5 +176,8 @@ mod tests {
             Ok(Err("busy"))
         );
         assert!(withdrawn.withdraw() && withdrawn.start().is_err() && !withdrawn.has_started());
+        assert!(withdrawn.has_moved() && !started.has_moved());
+        withdrawn.stop();
+        assert!(!withdrawn.has_moved());
     }
 }

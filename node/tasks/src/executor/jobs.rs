@@ -185,6 +185,10 @@ impl JobTable {
         Ok(())
     }
 
+    pub(super) fn is_draining(&self) -> bool {
+        self.state().is_draining
+    }
+
     /// Starts a drain that a restart ends.
     pub(crate) fn drain_until_restart(&self) {
         let mut state = self.state();
@@ -339,7 +343,7 @@ impl Executor {
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        self.job_table.state().is_draining
+        self.job_table.is_draining()
     }
 
     /// Fails while the node is draining.

@@ -172,27 +172,7 @@ impl Executor {
         options.gate.thawed().await;
         // Building an environment can take minutes, during which the job must not hold cores.
         let prefix = match &job.environment {
-            Some(
-                image @ Environment {
-                    kind: EnvironmentKind::Image,
-                    ..
-                },
-            ) => Some(
-                services
-                    .environments
-                    .unpack(image, self.tree_source(inputs))
-                    .await?,
-            ),
-            Some(wanted) => Some(
-                services
-                    .environments
-                    .prepare(
-                        wanted,
-                        &inputs.path(&wanted.lock.hash)?,
-                        self.tree_source(inputs),
-                    )
-                    .await?,
-            ),
+            Some(wanted) => Some(self.environment(wanted, inputs, &options.gate).await?),
             None => None,
         };
 
@@ -207,6 +187,7 @@ impl Executor {
             is_foreign,
         };
         let grant = services.sandbox.pool().acquire(claim, reserved).await?;
+        live.ticket.get_or_init(|| grant.ticket());
 
         let mut links = self.data_sets.links(&job.data).await?;
         let caches = self

@@ -1,5 +1,5 @@
 //! Holds a task back until other tasks have succeeded, for `mesh30k run --after`, and gives it
-//! their files.
+//! their files. With `--allow-failed`, those tasks may also have failed.
 //!
 //! A blocked task counts towards the limits of the queue, but enters the backlog only afterwards.
 //! It holds a [`Dependency`] for each task that it waits for, which keeps that task and its outputs
@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
 use mesh30k_blobs::{BlobLease, Protection};
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_tasks_core::record::{Event, Inherited, Submission, TaskRecord};
 use mesh30k_tasks_core::spec::inheritance::{WrittenFiles, merge};
-use mesh30k_tasks_core::status::TaskState;
+use mesh30k_tasks_core::status::{PartStatus, TaskState};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::caller::Payer;
 use mesh30k_types::failure::Failure;
@@ -46,6 +46,8 @@ pub(super) struct Dependency {
 
 /// The files that a task passes on.
 struct Unpacked {
+    /// When the task had ended. A retry of a failed task changes its files.
+    ended: Option<TimeMs>,
     listing: BlobLease,
     _files: Vec<BlobLease>,
     warnings: Vec<String>,
@@ -74,9 +76,15 @@ pub(super) async fn wait(shared: &SharedTask, admission: &mut Admission) {
     let dependencies = std::mem::take(&mut *task.dependencies.lock());
 
     let unblocked = async {
-        wait_for_success(task, &dependencies)
-            .await
-            .map_err(|failure| (TaskState::Cancelled, Some(failure)))?;
+        // A retry may reopen a failed task while this one waits for the others.
+        loop {
+            wait_for_ends(task, &dependencies)
+                .await
+                .map_err(|failure| (TaskState::Cancelled, Some(failure)))?;
+            if dependencies.iter().all(|it| it.ended().is_some()) {
+                break;
+            }
+        }
         task.set_reason(Some("unpacking the files of its dependencies".to_owned()));
         let inherited = inherit(shared, dependencies.clone(), admission).await;
         inherited.map_err(|failure| {
@@ -100,10 +108,7 @@ pub(super) async fn wait(shared: &SharedTask, admission: &mut Admission) {
     });
 }
 
-async fn wait_for_success(
-    task: &StoredTask,
-    dependencies: &[Arc<Dependency>],
-) -> Result<(), Failure> {
+async fn wait_for_ends(task: &StoredTask, dependencies: &[Arc<Dependency>]) -> Result<(), Failure> {
     let mut open = task.submission().spec.options.after.clone();
     if dependencies.len() < open.len() {
         return Err(Failure::declined(
@@ -111,9 +116,11 @@ async fn wait_for_success(
         ));
     }
 
-    let mut successes = FuturesUnordered::new();
+    let allows_failed = task.submission().spec.options.allow_failed;
+    let goal = if allows_failed { "end" } else { "succeed" };
+    let mut ends = FuturesUnordered::new();
     for dependency in dependencies {
-        successes.push(dependency.succeeded());
+        ends.push(dependency.wait_for_end(allows_failed));
     }
 
     while let [first, others @ ..] = open.as_slice() {
@@ -123,13 +130,13 @@ async fn wait_for_success(
             format!(" and {} more", others.len())
         };
         task.set_reason(Some(format!(
-            "waiting for task {}{more} to succeed",
+            "waiting for task {}{more} to {goal}",
             first.short()
         )));
-        let Some(succeeded) = successes.try_next().await? else {
+        let Some(ended) = ends.try_next().await? else {
             break;
         };
-        open.retain(|id| *id != succeeded);
+        open.retain(|id| *id != ended);
     }
     Ok(())
 }
@@ -238,11 +245,12 @@ impl Dependency {
         self.protections.lock().push(protection);
     }
 
-    /// Fails if the task has ended without success.
-    pub(super) fn check(&self) -> Result<(), Failure> {
+    /// Fails if the task has ended without success. With `allows_failed`, it may have failed.
+    pub(super) fn check(&self, allows_failed: bool) -> Result<(), Failure> {
         let task = &self.shared.task;
         let outcome = match task.status().outcome() {
             TaskState::Queued | TaskState::Running | TaskState::Done => return Ok(()),
+            TaskState::Failed if allows_failed => return Ok(()),
             TaskState::Cancelled => "was cancelled",
             TaskState::Failed | TaskState::Damaged => "has failed",
         };
@@ -252,21 +260,28 @@ impl Dependency {
         )))
     }
 
-    async fn succeeded(&self) -> Result<Hash, Failure> {
+    fn ended(&self) -> Option<TimeMs> {
+        self.shared.task.record().ended()
+    }
+
+    async fn wait_for_end(&self, allows_failed: bool) -> Result<Hash, Failure> {
         let task = &self.shared.task;
         let _watching = self.watching.lock().await;
         // A retry may reopen the task at any time.
-        while task.status().outcome() != TaskState::Done {
-            self.check()?;
+        loop {
             task.wait_for(TaskRecord::ended).await;
+            match task.status().outcome() {
+                TaskState::Done => return Ok(task.id()),
+                TaskState::Failed if allows_failed => return Ok(task.id()),
+                _ => self.check(allows_failed)?,
+            }
         }
-        Ok(task.id())
     }
 
-    /// Returns the files of the task, which has succeeded. This function blocks.
+    /// Returns the files of the task, which has ended. This function blocks.
     fn unpacked(&self) -> Result<Arc<Unpacked>, Failure> {
         let mut cached = self.unpacked.lock();
-        if let Some(unpacked) = &*cached {
+        if let Some(unpacked) = cached.as_ref().filter(|it| it.ended == self.ended()) {
             return Ok(Arc::clone(unpacked));
         }
         let id = self.shared.task.id().short();
@@ -285,6 +300,8 @@ impl Dependency {
                 "the node has evicted its files; send your copies with --mount instead",
             )
         };
+        let ended = self.ended();
+        let status = task.status();
         let Inherited { tree, mut warnings } =
             task.record().inherited().cloned().unwrap_or_default();
         let inherited = tree
@@ -369,6 +386,14 @@ impl Dependency {
         let (tree, separated) = written.on_top_of(&inherited, started_ns)?;
 
         let id = task.id().short();
+        if status.outcome() != TaskState::Done {
+            let succeeded = status.progress.count(PartStatus::Done);
+            warnings.push(format!(
+                "only {succeeded} of {} parts of task {id} succeeded, so this task got only their \
+                 files",
+                status.parts
+            ));
+        }
         if separated.count() > 0 {
             warnings.push(format!(
                 "several parts of task {id} wrote {separated}, so this task got their versions \
@@ -382,6 +407,7 @@ impl Dependency {
         }
 
         Ok(Unpacked {
+            ended,
             listing: blobs.put(me, &tree.to_bytes())?,
             _files: files,
             warnings,

@@ -49,7 +49,9 @@ pub(super) struct Survey {
     pub(super) is_partial: bool,
     /// The answers of the hosts that made no offer.
     pub(super) refusals: Vec<(NodeId, Failure)>,
-    /// True if one of those hosts is only offline or busy.
+    /// The hosts that were connected, but have not answered.
+    silent: Vec<CandidateId>,
+    /// True if a host without an offer is only offline or busy.
     pub(super) has_absent_host: bool,
     /// The hosts that this node itself has left out, with the reasons.
     exclusions: Vec<(NodeId, Failure)>,
@@ -266,7 +268,7 @@ impl Surveyor<'_> {
                 "node {host} signed a false receipt in the last 24 hours"
             )));
         }
-        excluded.extend(options.excluded_host);
+        excluded.extend(&options.excluded_hosts);
 
         // The owner of a node that takes no tasks does not expect their own tasks to run there by
         // chance.
@@ -283,9 +285,12 @@ impl Surveyor<'_> {
         };
 
         survey.is_forbidden = !has_others && !is_local_allowed;
-        if survey.is_forbidden && survey.obstacle.is_none() && options.excluded_host == Some(me) {
-            let reason =
-                "there is no other node for this task; remove --remote to run it on this node";
+        if survey.is_forbidden && survey.obstacle.is_none() && !options.excluded_hosts.is_empty() {
+            let reason = if options.excluded_hosts == [me] {
+                "there is no other node for this task; remove --remote to run it on this node"
+            } else {
+                "--exclude-host leaves no node for this task; exclude fewer"
+            };
             survey.obstacle = Some(Failure::declined(reason.to_owned()));
         }
 
@@ -635,6 +640,7 @@ impl Survey {
         Coverage {
             obstacle: self.obstacle.clone(),
             refusals: [self.refusals.as_slice(), &self.exclusions].concat(),
+            silent: self.silent.clone(),
             is_forbidden: self.is_forbidden,
             is_partial: self.is_partial,
             can_widen: self.breadth.and_then(Breadth::wider).is_some(),

@@ -235,8 +235,9 @@ impl Tasks {
             return task.retry(request, caller, Vec::new()).await;
         }
         let dependencies = self.dependencies_of(&task.submission()).await?;
+        let allows_failed = task.submission().spec.options.allow_failed;
         for dependency in &dependencies {
-            dependency.check().map_err(|failure| {
+            dependency.check(allows_failed).map_err(|failure| {
                 TaskError::Conflict(format!("the task cannot run: {failure}"))
             })?;
         }

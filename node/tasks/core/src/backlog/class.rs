@@ -118,7 +118,7 @@ impl Class {
 
         let purpose = encode(&options.purpose.unwrap_or_default());
         let is_batch = submission.spec.is_batch();
-        let hosts = (&options.hosts, options.excluded_host);
+        let hosts = (&options.hosts, &options.excluded_hosts);
         let placement = encode(&(
             hosts,
             options.prefer as u8,

@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::types::TimeMs;
 
-use super::{Action, Assignment, Dispatcher, Role, Slot};
+use super::{Action, Assignment, Dispatcher, Role, Slot, Withdrawal};
 use crate::order::KEEP_MS;
 use crate::record::TaskRecord;
 use crate::run::Phase;
@@ -51,6 +51,10 @@ impl Dispatcher<'_> {
         let resumed = self.resume_free_run(record);
         let (part, action) = if self.submission.spec.options.is_group() {
             resumed.or_else(|| self.next_group_action(record, recent, now))?
+        } else if self.is_stopping(record) {
+            resumed
+                .or_else(|| self.withdraw_unstarted())
+                .or_else(|| self.stop_younger_run())?
         } else {
             resumed
                 .or_else(|| self.return_to_host(record, recent, now))
@@ -85,7 +89,7 @@ impl Dispatcher<'_> {
             }
             Action::Abandon(on) => _ = self.returning.remove(&(part, *on)),
             Action::Accept | Action::Fail(_) => self.on_part_ended(part),
-            Action::Withdraw(_) => {}
+            Action::Withdraw(..) => {}
         }
         Some((part, action))
     }
@@ -189,8 +193,11 @@ impl Dispatcher<'_> {
 
     /// Starts a withdrawn part on the host that was chosen for it.
     fn finish_move(&self, record: &TaskRecord, now: TimeMs) -> Option<(u32, Action)> {
-        let is_ready = |part: u32| self.heard_count(part) == 0 && record.waiting().contains(&part);
-        let mut ready = self.moving.iter().filter(|(part, _)| is_ready(**part));
+        let mut ready = self.moving.iter().filter(|(part, _)| {
+            // A part with a silent run keeps its place within the limit.
+            let has_place = !self.is_at_running_limit() || self.attempt_count(**part) > 0;
+            has_place && self.heard_count(**part) == 0 && record.waiting().contains(part)
+        });
         ready.find_map(|(part, to)| {
             Some((*part, Action::Start(self.placement_on(*part, *to, now)?)))
         })
@@ -224,7 +231,10 @@ impl Dispatcher<'_> {
                 _ if self.doubted.contains_key(&part) && !self.may_get_review(part) => {
                     Action::Accept
                 }
-                Some(failure) if self.is_exhausted(part) => Action::Fail(failure.clone()),
+                Some(failure) if self.is_exhausted(part) && self.awaited(part).next().is_none() => {
+                    Action::Fail(failure.clone())
+                }
+                _ if self.is_at_running_limit() => return None,
                 _ => Action::Start(self.choose(part, backlog, |_| true, recent, now)?),
             };
             Some((part, action))
@@ -235,31 +245,32 @@ impl Dispatcher<'_> {
     fn withdraw(&mut self, now: TimeMs) -> Option<(u32, Action)> {
         let ready = self.scheduler.ready(now);
         let mut idle = ready.into_iter().filter(|on| self.free_slots(*on) > 0);
-        let (part, from, to) = idle.find_map(|to| {
-            let queued = self
-                .movable()
-                .filter(|(part, from, attempt)| self.should_move(*part, attempt, (*from, to), now));
+        let (part, from, to, reason) = idle.find_map(|to| {
+            let queued = self.movable().filter_map(|(part, from, attempt)| {
+                let reason = self.reason_to_move(part, attempt, (from, to), now)?;
+                Some((attempt.started, part, from, reason))
+            });
             // The part that was sent last is the least likely to have started.
-            let (part, from, _) = queued.max_by_key(|(.., attempt)| attempt.started)?;
-            Some((part, from, to))
+            let (_, part, from, reason) = queued.max_by_key(|(started, ..)| *started)?;
+            Some((part, from, to, reason))
         })?;
         self.moving.insert(part, to);
-        Some((part, Action::Withdraw(from)))
+        Some((part, Action::Withdraw(from, reason)))
     }
 
-    fn should_move(
+    fn reason_to_move(
         &self,
         part: u32,
         attempt: &Assignment,
         (from, to): (CandidateId, CandidateId),
         now: TimeMs,
-    ) -> bool {
+    ) -> Option<Withdrawal> {
         let waited_ms = now.since_ms(attempt.started);
         if from == to
             || waited_ms < attempt.slot.stay_ms()
             || !matches!(attempt.phase, Phase::Sent | Phase::Queued)
         {
-            return false;
+            return None;
         }
 
         // Parts that are already leaving the host shorten its queue.
@@ -271,7 +282,7 @@ impl Dispatcher<'_> {
         let is_behind_others = self.scheduler.excess(from) as usize > leaving;
 
         // A host that is still building the environment looks idle. So a part may move again if its
-        // current host has never delivered a result.
+        // current host has never delivered a result. That host finishes its build anyway.
         let may_move = !attempt.was_moved || !self.scheduler.has_delivered(from);
         let is_held_up = may_move && waited_ms >= SETUP_WAIT_MS && self.scheduler.has_delivered(to);
 
@@ -279,11 +290,32 @@ impl Dispatcher<'_> {
             && self
                 .scheduler
                 .is_worth_moving(from, to, self.input_bytes(part), waited_ms);
-        (is_faster || attempt.is_frozen() && !attempt.was_moved)
-            && self.retries.is_untried(part, to)
+        let reason = if attempt.is_frozen() && (is_faster || !attempt.was_moved) {
+            Withdrawal::Frozen
+        } else if !is_faster || self.would_repeat_build(part, from, to) {
+            return None;
+        } else if !self.scheduler.has_offer(from) {
+            Withdrawal::NoOffer
+        } else if is_behind_others {
+            Withdrawal::Full
+        } else {
+            Withdrawal::SlowStart
+        };
+
+        let may_go = self.retries.is_untried(part, to)
             && !self.attempts.contains_key(&(part, to))
             && !self.avoidance.has_refused(part, to)
-            && self.admits(part, to)
+            && self.admits(part, to);
+        may_go.then_some(reason)
+    }
+
+    /// Returns whether `from` has only missed a survey, and `to` would have to build the task's
+    /// environment first. A host that builds one is busy, and so often answers late.
+    fn would_repeat_build(&self, part: u32, from: CandidateId, to: CandidateId) -> bool {
+        let program = &self.submission.spec.program;
+        matches!(program, Program::Native(native) if native.environment.is_some())
+            && !self.scheduler.has_delivered(to)
+            && self.awaited(part).any(|on| on == from)
     }
 
     /// Starts a second attempt for a straggler once every part has been placed.
@@ -296,6 +328,7 @@ impl Dispatcher<'_> {
         let spec = &self.submission.spec;
         if !spec.program.is_idempotent()
             || spec.options.at_most_once
+            || self.is_at_running_limit()
             || self.unplaced(record).next().is_some()
         {
             return None;
@@ -386,8 +419,16 @@ impl Dispatcher<'_> {
         }
 
         let placed = self.scheduler.placed(on).saturating_add(self.arriving(on));
-        let is_alone = || !self.is_survey_partial() && self.is_last_host(part, on);
-        !self.has_probation() || self.probation.admits(part, on, placed) || is_alone()
+        !self.has_probation() || self.probation.admits(part, on, placed) || self.is_alone(part, on)
+    }
+
+    /// Returns whether probation is pointless, because no other host can run a part. While failures
+    /// wait for a missing host, the host that may be broken must not run all other parts.
+    fn is_alone(&self, part: u32, on: CandidateId) -> bool {
+        let mut doubted = self.doubted.keys();
+        !self.is_survey_partial()
+            && self.is_last_host(part, on)
+            && doubted.all(|part| self.awaited_reviewers(*part).next().is_none())
     }
 
     pub(super) fn reviewers(&self, part: u32) -> impl Iterator<Item = CandidateId> {
@@ -395,8 +436,15 @@ impl Dispatcher<'_> {
             .filter(move |on| self.probation.can_review(part, *on))
     }
 
+    pub(super) fn awaited_reviewers(&self, part: u32) -> impl Iterator<Item = CandidateId> {
+        self.awaited(part)
+            .filter(move |on| self.probation.can_review(part, *on))
+    }
+
     pub(super) fn may_get_review(&self, part: u32) -> bool {
-        self.is_survey_partial() || self.reviewers(part).next().is_some()
+        self.is_survey_partial() && !self.absences.has_given_up_on_survey()
+            || self.reviewers(part).next().is_some()
+            || self.awaited_reviewers(part).next().is_some()
     }
 
     pub(super) fn free_slots(&self, on: CandidateId) -> u32 {

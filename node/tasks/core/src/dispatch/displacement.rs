@@ -5,7 +5,7 @@
 
 use mesh30k_ledger::types::TimeMs;
 
-use super::{Action, Dispatcher, Slot};
+use super::{Action, Dispatcher, Slot, Withdrawal};
 use crate::run::Phase;
 use crate::schedule::{CandidateId, DISPLACE_AFTER_MS};
 
@@ -76,7 +76,7 @@ impl Dispatcher<'_> {
             Some((part, from, self.host_to_displace_on(part, is_other, now)?))
         })?;
         self.moving.insert(part, to);
-        Some((part, Action::Withdraw(from)))
+        Some((part, Action::Withdraw(from, Withdrawal::Displacement)))
     }
 
     fn can_displace(&self) -> bool {

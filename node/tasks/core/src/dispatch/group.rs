@@ -187,6 +187,7 @@ mod tests {
                     })
                     .into(),
                 Coverage::default(),
+                TimeMs(0),
             );
         }
         let mut outcomes = Vec::new();

@@ -11,21 +11,26 @@
 //! answers again, the run that has run longer survives. A part goes where it displaces a job only if
 //! no host has a free slot.
 
+mod absence;
 mod actions;
 mod copies;
 mod displacement;
 mod freeze;
 mod group;
+mod limits;
 mod outcomes;
 mod progress;
 mod silence;
 mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use mesh30k_ledger::types::{NetworkKind, NodeId, TimeMs};
 use mesh30k_types::failure::{Failure, FailureCode};
 
+pub use self::absence::ABSENCE_MAX_MS;
+use self::absence::Absences;
 pub use self::outcomes::Verdict;
 pub use self::progress::Progress;
 use crate::record::{FreeOrder, Submission, TaskRecord};
@@ -49,7 +54,7 @@ pub enum Action {
     /// Start another attempt, because the hosts of the others are silent. Those continue.
     Replace(Placement),
     /// End an attempt unless its program has started.
-    Withdraw(CandidateId),
+    Withdraw(CandidateId, Withdrawal),
     /// End an attempt, because another one of the same part has run longer.
     Stop(CandidateId),
     /// Cancel the run that was placed before a restart, because its host has not come back.
@@ -60,6 +65,35 @@ pub enum Action {
     Fail(Failure),
 }
 
+/// Why a part that has not started leaves its host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Withdrawal {
+    /// Its host has no free slot, and another has.
+    Full,
+    /// Its host no longer makes offers.
+    NoOffer,
+    /// Its host has not started it despite a free slot, and another has delivered results.
+    SlowStart,
+    Frozen,
+    /// Its host has no free slot, and another would displace a job for it.
+    Displacement,
+    /// The task has reached `max_fails`.
+    MaxFails,
+}
+
+impl fmt::Display for Withdrawal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Full => "it is full and another host has a free slot",
+            Self::NoOffer => "it no longer offers to run the task",
+            Self::SlowStart => "it has not started the part and another host is ready",
+            Self::Frozen => "it is frozen",
+            Self::Displacement => "it is full and another host makes room",
+            Self::MaxFails => "the task has reached --max-fails",
+        })
+    }
+}
+
 /// What a survey has found out besides its candidates.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage {
@@ -67,6 +101,8 @@ pub struct Coverage {
     pub obstacle: Option<Failure>,
     /// Why each host made no offer.
     pub refusals: Vec<(NodeId, Failure)>,
+    /// The hosts that were connected, but have not answered.
+    pub silent: Vec<CandidateId>,
     /// True if the obstacle is a decision, so that waiting will not help.
     pub is_forbidden: bool,
     /// True if some hosts had not answered when the survey ended.
@@ -98,6 +134,7 @@ pub struct Dispatcher<'a> {
     retries: Retries,
     stalls: Stalls,
     avoidance: Avoidance,
+    absences: Absences,
     /// True once a host was draining or has preempted a part. It stays true, because that host may
     /// be about to restart.
     awaits_owner: bool,
@@ -188,6 +225,7 @@ impl<'a> Dispatcher<'a> {
             retries: Retries::default(),
             stalls: Stalls::default(),
             avoidance: Avoidance::default(),
+            absences: Absences::default(),
             awaits_owner: false,
             probation: ProbationHandle::default(),
             coverage: None,
@@ -210,7 +248,8 @@ impl<'a> Dispatcher<'a> {
     }
 
     /// Replaces the candidates.
-    pub fn on_survey(&mut self, mut candidates: Vec<Candidate>, coverage: Coverage) {
+    pub fn on_survey(&mut self, mut candidates: Vec<Candidate>, coverage: Coverage, now: TimeMs) {
+        self.absences.on_survey(&candidates, &coverage, now);
         let peaks = std::mem::take(&mut self.peaks);
         for candidate in &mut candidates {
             // An offer may count parts of this task that have ended since. They must not make an
@@ -279,8 +318,19 @@ impl<'a> Dispatcher<'a> {
             .candidates()
             .iter()
             .map(|candidate| candidate.id);
-        candidates
-            .filter(move |on| self.retries.allows(part, *on) && !self.probation.is_broken(*on))
+        candidates.filter(move |on| self.may_try(part, *on))
+    }
+
+    /// Returns the hosts that a part may still try, and that are only briefly missing. Only the
+    /// patient tasks of a private mesh wait for them.
+    fn awaited(&self, part: u32) -> impl Iterator<Item = CandidateId> {
+        let is_patient = self.submission.is_patient(self.kind);
+        let awaited = self.absences.awaited();
+        awaited.filter(move |on| is_patient && self.may_try(part, *on))
+    }
+
+    fn may_try(&self, part: u32, on: CandidateId) -> bool {
+        self.retries.allows(part, on) && !self.probation.is_broken(on)
     }
 
     fn unplaced(&self, record: &TaskRecord) -> impl Iterator<Item = u32> {

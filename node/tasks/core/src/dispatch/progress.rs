@@ -34,6 +34,10 @@ pub enum Progress {
     Queued(BTreeSet<NodeId>),
     /// No part runs, except perhaps on these hosts, which do not answer.
     Silent(BTreeSet<NodeId>),
+    /// No part runs, and failures wait for a second opinion from these missing hosts.
+    Unconfirmed(BTreeSet<NodeId>),
+    /// The task has reached `max_fails`, and its last parts finish.
+    Stopping,
     /// No host takes a part now, for this reason.
     Waiting(Failure),
     /// This freeze holds up all of the task's work.
@@ -60,6 +64,9 @@ impl Dispatcher<'_> {
         {
             self.progressed = now;
             self.busy_since = None;
+            if self.is_stopping(record) {
+                return Progress::Stopping;
+            }
             return self.progress_of_attempts();
         }
 
@@ -80,6 +87,16 @@ impl Dispatcher<'_> {
         {
             self.progressed = now;
             return Progress::Silent(self.returning.iter().map(|(_, on)| on.host).collect());
+        }
+
+        if self.attempts.is_empty() {
+            let doubted = self.doubted.keys();
+            let reviewers = doubted.flat_map(|part| self.awaited_reviewers(*part));
+            let hosts: BTreeSet<_> = reviewers.map(|on| on.host).collect();
+            if !hosts.is_empty() {
+                self.progressed = now;
+                return Progress::Unconfirmed(hosts);
+            }
         }
 
         // No attempt is making progress. Decide whether a host may still appear.
@@ -152,7 +169,7 @@ impl Dispatcher<'_> {
             _ if candidates == 0 && !is_late => Shortage::Capacity,
             None => Shortage::None,
             Some(part) if self.usable(part).next().is_none() => Shortage::Hosts,
-            Some(_) if is_short => Shortage::Capacity,
+            Some(_) if is_short && !self.is_at_running_limit() => Shortage::Capacity,
             Some(_) => return searched,
         })
     }

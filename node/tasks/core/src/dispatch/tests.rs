@@ -1,6 +1,7 @@
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::native::{Environment, EnvironmentKind};
 use mesh30k_types::output::Exit;
 use proptest::prelude::*;
 
@@ -50,7 +51,7 @@ impl<'a> Pool<'a> {
             .map(|(node, slots)| host(node, *slots))
             .collect();
         let mut dispatcher = Dispatcher::new(task, &record, NetworkKind::Private, TimeMs(0));
-        dispatcher.on_survey(hosts.clone(), Coverage::default());
+        dispatcher.on_survey(hosts.clone(), Coverage::default(), TimeMs(0));
         Self {
             dispatcher,
             record,
@@ -95,7 +96,7 @@ impl<'a> Pool<'a> {
                 Action::Start(placement) => {
                     self.queues[placement.candidate.id.host.0 as usize].push((part, None))
                 }
-                Action::Withdraw(on) => _ = self.remove(on.host.0 as usize, part),
+                Action::Withdraw(on, _) => _ = self.remove(on.host.0 as usize, part),
                 Action::Accept => self.finish(part, 1),
                 action => panic!("unexpected {action:?}"),
             }
@@ -238,16 +239,25 @@ fn part_that_was_moved_to_a_host_in_setup_moves_back() {
     pool.deliver(0, 0, 0, 0);
     pool.dispatch();
     pool.now_ms = 2_000;
-    pool.dispatcher
-        .on_survey(vec![ready, building], Coverage::default());
-    assert_eq!(pool.action(), Some((2, Action::Withdraw(ready.id))));
+    pool.dispatcher.on_survey(
+        vec![ready, building],
+        Coverage::default(),
+        TimeMs(pool.now_ms),
+    );
+    assert_eq!(
+        pool.action(),
+        Some((2, Action::Withdraw(ready.id, Withdrawal::Full)))
+    );
     pool.remove(0, 2);
     assert!(
         matches!(pool.action(), Some((2, Action::Start(placement))) if placement.candidate.id == building.id)
     );
     pool.deliver(0, 1, 2_000, 0);
     pool.now_ms = 8_000;
-    assert_eq!(pool.action(), Some((2, Action::Withdraw(building.id))));
+    assert_eq!(
+        pool.action(),
+        Some((2, Action::Withdraw(building.id, Withdrawal::SlowStart)))
+    );
 }
 
 #[test]
@@ -284,7 +294,7 @@ fn part_leaves_a_silent_host_only_for_another_host() {
         Progress::Silent([on.host].into())
     );
     pool.dispatcher
-        .on_survey(vec![host(1, 1)], Coverage::default());
+        .on_survey(vec![host(1, 1)], Coverage::default(), TimeMs(pool.now_ms));
     assert!(
         matches!(pool.action(), Some((0, Action::Replace(placement))) if placement.candidate == host(1, 1))
     );
@@ -313,10 +323,13 @@ fn resumed_part_waits_for_a_host_that_the_first_survey_misses() {
     );
     pool.dispatcher = Dispatcher::new(&task, &pool.record, NetworkKind::Private, TimeMs(0));
     pool.dispatcher
-        .on_survey(vec![host(0, 1)], Coverage::default());
+        .on_survey(vec![host(0, 1)], Coverage::default(), TimeMs(pool.now_ms));
     assert_eq!(pool.action(), None);
-    pool.dispatcher
-        .on_survey(vec![host(0, 1), earlier], Coverage::default());
+    pool.dispatcher.on_survey(
+        vec![host(0, 1), earlier],
+        Coverage::default(),
+        TimeMs(pool.now_ms),
+    );
     assert!(
         matches!(pool.action(), Some((0, Action::Start(placement))) if placement.candidate == earlier)
     );
@@ -341,11 +354,14 @@ fn free_run_is_resumed_on_a_host_that_makes_no_offer() {
     assert_eq!(pool.record.run_id(0, on, Hash::ZERO).attempt, 77);
     pool.dispatcher = Dispatcher::new(&task, &pool.record, NetworkKind::Private, TimeMs(0));
     pool.dispatcher
-        .on_survey(vec![host(0, 1)], Coverage::default());
+        .on_survey(vec![host(0, 1)], Coverage::default(), TimeMs(pool.now_ms));
     assert!(matches!(pool.action(), Some((0, Action::Resume(resumed, _))) if resumed == on));
     for (phase, expected) in [
         (Phase::Running, None),
-        (Phase::Queued, Some((0, Action::Withdraw(on)))),
+        (
+            Phase::Queued,
+            Some((0, Action::Withdraw(on, Withdrawal::NoOffer))),
+        ),
     ] {
         pool.dispatcher.on_phase(0, on, phase, TimeMs(pool.now_ms));
         pool.now_ms += HOUR_MS;
@@ -364,7 +380,7 @@ fn only_a_private_mesh_waits_for_an_absent_host_without_limit() {
             is_forbidden: !has_absent_host,
             ..Coverage::default()
         };
-        dispatcher.on_survey(Vec::new(), coverage);
+        dispatcher.on_survey(Vec::new(), coverage, TimeMs(0));
         matches!(
             dispatcher.progress(&record, TimeMs(at_ms)),
             Progress::Stuck(_)
@@ -391,7 +407,7 @@ fn task_on_a_public_network_waits_for_the_update_of_its_only_host() {
     let task = task(1);
     let record = TaskRecord::new(&task);
     let mut dispatcher = Dispatcher::new(&task, &record, NetworkKind::Public, TimeMs(0));
-    dispatcher.on_survey(Vec::new(), with_incompatible(NodeId(1)));
+    dispatcher.on_survey(Vec::new(), with_incompatible(NodeId(1)), TimeMs(0));
     assert_eq!(
         dispatcher.progress(&record, TimeMs(HOUR_MS)),
         Progress::Waiting(Failure::incompatible("update that machine"))
@@ -406,7 +422,11 @@ fn part_leaves_a_host_of_another_release_unless_it_was_prepaid() {
     let mut pool = Pool::new(&task, &[]);
     let action_after_an_hour = |record: &TaskRecord| {
         let mut dispatcher = Dispatcher::new(&task, record, NetworkKind::Public, TimeMs(0));
-        dispatcher.on_survey(vec![host(77, 1)], with_incompatible(earlier.host));
+        dispatcher.on_survey(
+            vec![host(77, 1)],
+            with_incompatible(earlier.host),
+            TimeMs(0),
+        );
         dispatcher.next_action(record, &RecentFailures::default(), TimeMs(HOUR_MS))
     };
 
@@ -465,7 +485,7 @@ fn only_a_private_mesh_believes_a_reported_run_time() {
         (NetworkKind::Public, faster),
     ] {
         let mut dispatcher = Dispatcher::new(&task, &record, kind, TimeMs(0));
-        dispatcher.on_survey(vec![boaster, faster], Coverage::default());
+        dispatcher.on_survey(vec![boaster, faster], Coverage::default(), TimeMs(0));
         let mut recent = RecentFailures::default();
         dispatcher.on_result(
             (0, boaster.id),
@@ -500,12 +520,12 @@ fn task_waits_for_a_thaw_unless_its_caller_cannot() {
         ..Coverage::default()
     };
     let mut dispatcher = Dispatcher::new(&task, &record, NetworkKind::Public, TimeMs(0));
-    dispatcher.on_survey(Vec::new(), frozen.clone());
+    dispatcher.on_survey(Vec::new(), frozen.clone(), TimeMs(0));
     assert_eq!(
         dispatcher.progress(&record, TimeMs(HOUR_MS)),
         Progress::Frozen(freeze.clone())
     );
-    dispatcher.on_survey(Vec::new(), Coverage::default());
+    dispatcher.on_survey(Vec::new(), Coverage::default(), TimeMs(0));
     assert_eq!(
         dispatcher.progress(&record, TimeMs(HOUR_MS)),
         Progress::Working
@@ -513,7 +533,7 @@ fn task_waits_for_a_thaw_unless_its_caller_cannot() {
 
     task.spec.options.fail_if_frozen = true;
     let mut dispatcher = Dispatcher::new(&task, &record, NetworkKind::Public, TimeMs(0));
-    dispatcher.on_survey(Vec::new(), frozen);
+    dispatcher.on_survey(Vec::new(), frozen, TimeMs(0));
     assert_eq!(
         dispatcher.progress(&record, TimeMs(0)),
         Progress::Stuck(freeze)
@@ -527,7 +547,7 @@ fn only_a_part_that_has_not_started_leaves_a_frozen_host() {
     let on = pool.hosts[0].id;
     pool.dispatch();
     pool.dispatcher
-        .on_survey(vec![host(1, 1)], Coverage::default());
+        .on_survey(vec![host(1, 1)], Coverage::default(), TimeMs(pool.now_ms));
     pool.dispatcher
         .on_freeze(0, on, Some(&Failure::frozen("drill")), TimeMs(10));
     pool.now_ms = HOUR_MS;
@@ -535,7 +555,7 @@ fn only_a_part_that_has_not_started_leaves_a_frozen_host() {
         pool.dispatcher.on_phase(0, on, phase, TimeMs(10));
         assert_eq!(
             pool.action(),
-            (phase == Phase::Queued).then_some((0, Action::Withdraw(on)))
+            (phase == Phase::Queued).then_some((0, Action::Withdraw(on, Withdrawal::Frozen)))
         );
     }
     pool.dispatcher.on_freeze(0, on, None, TimeMs(HOUR_MS));
@@ -640,7 +660,8 @@ fn parts_displace_only_as_many_jobs_as_free_slots_are_missing() {
             ..host(2, 2)
         };
         let hosts = vec![full_host(0, 4, 0), full_host(1, 4, 4), distant];
-        pool.dispatcher.on_survey(hosts, Coverage::default());
+        pool.dispatcher
+            .on_survey(hosts, Coverage::default(), TimeMs(pool.now_ms));
 
         let hosts = placements(&mut pool);
         let count = |node| hosts.iter().filter(|host| **host == node).count();
@@ -656,8 +677,11 @@ fn queued_part_moves_once_to_a_host_that_makes_room() {
     let task = task(1);
     let mut pool = Pool::new(&task, &[]);
     let [first, second] = [0, 1].map(|node| host(node, 1).id);
-    pool.dispatcher
-        .on_survey(vec![full_host(0, 1, 0)], Coverage::default());
+    pool.dispatcher.on_survey(
+        vec![full_host(0, 1, 0)],
+        Coverage::default(),
+        TimeMs(pool.now_ms),
+    );
     assert_eq!(placements(&mut pool), [0]);
     pool.dispatcher.on_phase(0, first, Phase::Queued, TimeMs(0));
 
@@ -666,9 +690,15 @@ fn queued_part_moves_once_to_a_host_that_makes_room() {
         ..host(node, 1)
     };
     pool.now_ms = 5_000;
-    pool.dispatcher
-        .on_survey(vec![with_part(0), full_host(1, 1, 1)], Coverage::default());
-    assert_eq!(pool.action(), Some((0, Action::Withdraw(first))));
+    pool.dispatcher.on_survey(
+        vec![with_part(0), full_host(1, 1, 1)],
+        Coverage::default(),
+        TimeMs(pool.now_ms),
+    );
+    assert_eq!(
+        pool.action(),
+        Some((0, Action::Withdraw(first, Withdrawal::Displacement)))
+    );
     pool.dispatcher.on_attempt_ended(0, first, TimeMs(5_000));
     assert_eq!(placements(&mut pool), [1]);
     pool.dispatcher
@@ -677,6 +707,117 @@ fn queued_part_moves_once_to_a_host_that_makes_room() {
     // The job that gives way may take a minute to save its checkpoint.
     pool.now_ms = 65_000;
     let hosts = vec![with_part(1), full_host(2, 1, 1), host(3, 1)];
-    pool.dispatcher.on_survey(hosts, Coverage::default());
+    pool.dispatcher
+        .on_survey(hosts, Coverage::default(), TimeMs(pool.now_ms));
     assert_eq!(pool.action(), None);
+}
+
+/// Returns the result of a survey in which `node` is connected, but does not answer.
+fn with_silent(node: u64) -> Coverage {
+    Coverage {
+        silent: vec![host(node, 1).id],
+        has_absent_host: true,
+        ..Coverage::default()
+    }
+}
+
+#[test]
+fn failure_waits_a_minute_for_a_host_that_has_never_answered() {
+    let task = task(2);
+    let mut pool = Pool::new(&task, &[2]);
+    let survey = |pool: &mut Pool<'_>, now_ms| {
+        pool.now_ms = now_ms;
+        let hosts = pool.hosts.clone();
+        pool.dispatcher
+            .on_survey(hosts, with_silent(1), TimeMs(now_ms));
+    };
+    survey(&mut pool, 0);
+    pool.dispatch();
+    pool.deliver(0, 0, 0, 1);
+    pool.deliver(0, 1, 0, 1);
+
+    survey(&mut pool, ABSENCE_MAX_MS - 1);
+    assert_eq!(pool.action(), None);
+    assert_eq!(
+        pool.dispatcher.progress(&pool.record, TimeMs(pool.now_ms)),
+        Progress::Unconfirmed([NodeId(1)].into())
+    );
+    survey(&mut pool, ABSENCE_MAX_MS);
+    assert_eq!(pool.action(), Some((0, Action::Accept)));
+}
+
+#[test]
+fn failure_does_not_wait_for_a_host_that_drains_or_for_endless_surveys() {
+    let draining = Coverage {
+        refusals: vec![(NodeId(1), Failure::draining("maintenance"))],
+        ..Coverage::default()
+    };
+    let partial = Coverage {
+        is_partial: true,
+        ..Coverage::default()
+    };
+    let task = task(2);
+    for (coverage, now_ms) in [(draining, 1), (partial, ABSENCE_MAX_MS)] {
+        let mut pool = Pool::new(&task, &[2, 1]);
+        for at in [TimeMs(0), TimeMs(now_ms)] {
+            pool.dispatcher
+                .on_survey(vec![host(0, 2)], coverage.clone(), at);
+        }
+        pool.dispatch();
+        pool.deliver(0, 0, 0, 1);
+        assert_eq!(pool.record.parts_failed(), 1);
+    }
+}
+
+#[test]
+fn part_that_one_host_declines_waits_for_a_silent_one() {
+    let task = task(2);
+    let mut pool = Pool::new(&task, &[1]);
+    let on = pool.hosts[0];
+    pool.dispatcher
+        .on_survey(vec![on], with_silent(1), TimeMs(0));
+    pool.dispatch();
+    pool.remove(0, 0);
+    let declined = (Penalty::PartDeclined, Failure::declined("too large"));
+    pool.dispatcher
+        .on_failure((0, on.id), declined, 0, TimeMs(0))
+        .unwrap();
+    assert_eq!(pool.action(), None);
+}
+
+#[test]
+fn part_stays_on_a_building_host_that_misses_a_survey() {
+    let mut task = task(1);
+    task.spec.program = Program::Native(NativeProgram {
+        environment: Some(Environment {
+            kind: EnvironmentKind::Conda,
+            platform: String::new(),
+            lock: BlobRef::of(b""),
+            wheels: None,
+            glibc_minor: None,
+        }),
+        ..NativeProgram::default()
+    });
+    let mut pool = Pool::new(&task, &[1]);
+    let on = pool.hosts[0].id;
+    assert_eq!(placements(&mut pool), [0]);
+    pool.dispatcher.on_phase(0, on, Phase::Queued, TimeMs(0));
+
+    let withdrawal = Some((0, Action::Withdraw(on, Withdrawal::NoOffer)));
+    for (now_ms, expected) in [(10_000, None), (10_000 + ABSENCE_MAX_MS, withdrawal)] {
+        pool.now_ms = now_ms;
+        pool.dispatcher
+            .on_survey(vec![host(1, 1)], with_silent(0), TimeMs(now_ms));
+        assert_eq!(pool.action(), expected);
+    }
+}
+
+#[test]
+fn task_at_its_running_limit_lets_later_tasks_start() {
+    let mut task = task(10);
+    task.spec.options.max_running = Some(std::num::NonZeroU32::MIN);
+    let mut pool = Pool::new(&task, &[4]);
+    pool.dispatch();
+    assert_eq!(pool.runs, [1]);
+    assert!(pool.dispatcher.is_placed(&pool.record));
 }

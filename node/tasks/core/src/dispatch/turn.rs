@@ -29,7 +29,7 @@ impl Dispatcher<'_> {
     }
 
     /// Returns whether hosts have accepted all parts, except those that wait for a particular host
-    /// or another try.
+    /// or another try. A task at `max_running` places no more, and leaves the hosts to others.
     pub fn is_placed(&self, record: &TaskRecord) -> bool {
         let is_set_aside = |part| {
             self.doubted.contains_key(&part)
@@ -41,7 +41,8 @@ impl Dispatcher<'_> {
             .values()
             .any(|attempt| attempt.phase.is_accepted());
         let was_tried = self.attempts.is_empty() && !record.waiting().is_empty();
-        (is_accepted || was_tried) && self.unplaced(record).all(is_set_aside)
+        let is_limited = self.is_at_running_limit() || self.is_stopping(record);
+        (is_accepted || was_tried) && (is_limited || self.unplaced(record).all(is_set_aside))
     }
 
     /// Returns whether the task can use none of the hosts that offer to run it. Other tasks of its
@@ -107,13 +108,15 @@ impl Dispatcher<'_> {
             .attempts
             .values()
             .all(|attempt| matches!(attempt.phase, Phase::Sent | Phase::Queued));
-        let is_late = is_waiting && now.since_ms(since) >= REVIEW_WAIT_MS;
+        let is_late = is_waiting
+            && now.since_ms(since) >= REVIEW_WAIT_MS
+            && self.awaited_reviewers(part).next().is_none();
         (is_late && !self.probation.keeps_failing(on)).then_some((part, Action::Accept))
     }
 
     /// Places the first part on the host that holds resources for it.
     pub(super) fn use_grant(&self, record: &TaskRecord, now: TimeMs) -> Option<(u32, Action)> {
-        let on = self.grant?;
+        let on = self.grant.filter(|_| !self.is_at_running_limit())?;
         let part = self.unplaced(record).next()?;
         let mut placement = self.placement_on(part, on, now)?;
         placement.compared = self.scheduler.ready(now).len();

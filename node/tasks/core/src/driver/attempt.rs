@@ -11,6 +11,7 @@ use super::checkpoints::Copying;
 use super::collect::{Obtained, Verification};
 use super::run_energy::RunEnergy;
 use super::{AttemptError, AttemptId, AttemptSpec, Driver, Effects};
+use crate::dispatch::Withdrawal;
 use crate::order::Work;
 use crate::placement::calls::StartedCall;
 use crate::placement::observed::TimedJob;
@@ -87,7 +88,7 @@ pub(super) enum State {
 pub(super) enum RunIntent {
     Finish,
     /// End the run unless its program has started.
-    Withdraw,
+    Withdraw(Withdrawal),
     /// Send SIGTERM to a native program, and collect its files.
     Stop,
 }
@@ -255,7 +256,7 @@ impl<E: Effects> Driver<'_, E> {
         match (intent, attempt.state) {
             (RunIntent::Stop, State::BackingOff(_)) => self.leave_uncollected(id),
             (RunIntent::Stop, _) => self.command(id, RunCommand::Stop),
-            (RunIntent::Withdraw, _) => self.command(id, RunCommand::Withdraw),
+            (RunIntent::Withdraw(_), _) => self.command(id, RunCommand::Withdraw),
             (RunIntent::Finish, _) => {}
         }
     }

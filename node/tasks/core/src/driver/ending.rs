@@ -149,6 +149,9 @@ impl<E: Effects> Driver<'_, E> {
         if record.waiting().is_empty() && !self.attempts.keys().any(|id| self.is_verifying(*id)) {
             return Some(Cause::Complete);
         }
+        if let Some(failure) = self.dispatcher.failure_after_stop(&record) {
+            return Some(Cause::Failed(failure));
+        }
 
         record
             .check_timeout(self.submission, self.effects.system_time())

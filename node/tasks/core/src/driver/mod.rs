@@ -176,6 +176,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         self.dispatcher.on_survey(
             targets.iter().map(|target| target.candidate).collect(),
             coverage,
+            self.effects.now(),
         );
         self.targets = targets;
         self.probe_if_due();
@@ -339,7 +340,9 @@ impl<'a, E: Effects> Driver<'a, E> {
                 self.place(part, placement, "")?;
             }
             Action::Resume(on, order) => self.resume(part, &Target::resumed(on, order))?,
-            Action::Withdraw(on) => self.set_intent((part, on), RunIntent::Withdraw),
+            Action::Withdraw(on, reason) => {
+                self.set_intent((part, on), RunIntent::Withdraw(reason))
+            }
             Action::Stop(on) => {
                 self.abort((part, on));
                 let detail = format!(
@@ -508,9 +511,15 @@ impl<'a, E: Effects> Driver<'a, E> {
     }
 
     fn work(&self, part: u32, target: &Target) -> Option<Work> {
-        target
-            .work(self.submission, part)
-            .map(|work| self.secrets.added_to(work))
+        let work = self.secrets.added_to(target.work(self.submission, part)?);
+
+        // A run that a node without the variable has ordered must keep its id.
+        let record = self.effects.record();
+        let earlier = record.run_on(part, target.candidate.id);
+        if earlier.is_some_and(|run| run.id.work == work.hash()) {
+            return Some(work);
+        }
+        Some(spec::with_task_id(work, &self.submission.spec))
     }
 
     fn abort(&mut self, id: AttemptId) {

@@ -3,6 +3,7 @@
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::failure::{Failure, FailureCode};
 
+use super::attempt::RunIntent;
 use super::collect::Obtained;
 use super::{AttemptError, AttemptId, Cause, Driver, Effects, Outcome};
 use crate::dispatch::Verdict;
@@ -50,6 +51,13 @@ impl<E: Effects> Driver<'_, E> {
                 }
                 Err(_) => {}
             };
+        }
+
+        if let (Err(AttemptError::Withdrawn), RunIntent::Withdraw(reason)) =
+            (&outcome, attempt.intent)
+        {
+            let detail = format!("withdrawn from node {}, because {reason}", on.host);
+            self.effects.note(part, Stage::Queued, detail);
         }
 
         // A paid run that is ordered again after a silence keeps its id, so that its work is not

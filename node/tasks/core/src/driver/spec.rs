@@ -9,7 +9,10 @@ use crate::order::{AgentCall, Quote, RunId, Signed, Work};
 use crate::record::{FreeOrder, Submission};
 use crate::run::CallError;
 use crate::schedule::{Candidate, CandidateId};
-use crate::spec::Program;
+use crate::spec::{Program, TaskSpec};
+
+/// The variable that tells a job the id of its task.
+const TASK_ID_VARIABLE: &str = "MESH30K_TASK_ID";
 
 /// A part, and the candidate that attempts it.
 pub type AttemptId = (u32, CandidateId);
@@ -99,6 +102,18 @@ impl Target {
             }
         })
     }
+}
+
+/// Tells a native job the id of its task. An idempotent job does not learn it, because another task
+/// may take its result from the cache.
+pub(super) fn with_task_id(mut work: Work, spec: &TaskSpec) -> Work {
+    if let Work::Native(job) = &mut work
+        && !spec.program.is_idempotent()
+    {
+        job.env
+            .insert(TASK_ID_VARIABLE.to_owned(), spec.id.to_string());
+    }
+    work
 }
 
 impl AttemptSpec {

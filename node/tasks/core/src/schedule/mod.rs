@@ -382,6 +382,10 @@ impl Scheduler {
         self.loads.get(&id).map_or(0, |load| load.running)
     }
 
+    pub(crate) fn has_offer(&self, id: CandidateId) -> bool {
+        self.find(id).is_some()
+    }
+
     pub(crate) fn has_delivered(&self, id: CandidateId) -> bool {
         self.loads
             .get(&id)

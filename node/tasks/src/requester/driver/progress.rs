@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesh30k_ledger::types::NodeId;
-use mesh30k_tasks_core::dispatch::Progress;
+use mesh30k_tasks_core::dispatch::{ABSENCE_MAX_MS, Progress};
 use mesh30k_tasks_core::spec::Program;
 use mesh30k_types::failure::Failure;
 
@@ -46,6 +46,14 @@ impl DriverLoop<'_> {
         let reason = match progress {
             Progress::Frozen(freeze) => Some(format!("waiting for a thaw: {freeze}")),
             Progress::Stuck(_) => return,
+            Progress::Stopping => {
+                Some("waiting for its running parts, because it has reached --max-fails".to_owned())
+            }
+            Progress::Unconfirmed(hosts) => Some(format!(
+                "waiting up to {} s for {} to answer, and to confirm the failures of another host",
+                ABSENCE_MAX_MS / 1_000,
+                names(hosts)
+            )),
             Progress::Waiting(failure) => Some(match program {
                 Program::Agent(query) if spec.awaits_agent() => {
                     format!("waiting for agent {query}: {failure}")

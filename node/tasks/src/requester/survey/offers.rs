@@ -3,7 +3,7 @@
 //! A private mesh asks even the members that seem to be offline, because a task waits for them or
 //! names their reasons.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use mesh30k_tasks_core::order::IN_PROGRESS_MAX;
 use mesh30k_tasks_core::placement::calls::{CallKind, reported_work};
 use mesh30k_tasks_core::placement::observed::Observed;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest, matching};
+use mesh30k_tasks_core::run::CallError;
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId};
 use mesh30k_tasks_core::spec::{Prefer, Program};
 use mesh30k_tasks_wire::{OfferFor, OfferRequest};
@@ -46,6 +47,15 @@ pub(crate) struct Prospect {
     /// The waiting time in the agent's heartbeat. Only a shortlist has this and `observed`.
     claimed_wait_ms: u32,
     observed: Observed,
+}
+
+impl Prospect {
+    fn id(&self) -> CandidateId {
+        CandidateId {
+            host: self.host,
+            agent: self.attached.as_ref().map(|record| record.agent),
+        }
+    }
 }
 
 impl Surveyor<'_> {
@@ -170,9 +180,11 @@ impl Surveyor<'_> {
                 .is_none_or(|record| !self.reject_if_cycle(survey, record.agent))
         });
 
+        let ids = prospects.iter().map(Prospect::id);
+        let mut silent: BTreeSet<_> = ids.filter(|on| self.is_connected(on.host)).collect();
         let mut offers: FuturesUnordered<_> = prospects
             .into_iter()
-            .map(|prospect| async move { (prospect.host, self.request_offer(prospect).await) })
+            .map(|prospect| async move { (prospect.id(), self.request_offer(prospect).await) })
             .collect();
 
         // Each usable offer shortens the wait for the remaining ones.
@@ -182,15 +194,26 @@ impl Surveyor<'_> {
                 let wait = Duration::from_millis(self.survey_wait_ms(latest.candidate, is_quick));
                 deadline = deadline.min(Instant::now() + wait);
             }
-            match timeout_at(deadline, offers.next()).await {
-                Ok(Some((_, Ok(target)))) => self.add(survey, target),
-                Ok(Some((host, Err(refusal)))) => survey.refusals.push((host, refusal)),
-                Ok(None) | Err(_) => {
-                    survey.is_partial = !offers.is_empty();
-                    return;
-                }
+            let Ok(Some((on, answer))) = timeout_at(deadline, offers.next()).await else {
+                survey.is_partial = !offers.is_empty();
+                survey.silent.extend(silent);
+                return;
+            };
+
+            if !matches!(answer, Err(CallError::Unreachable(_))) {
+                silent.remove(&on);
+            }
+            match answer {
+                Ok(target) => self.add(survey, target),
+                Err(error) => survey.refusals.push((on.host, error.into())),
             }
         }
+    }
+
+    fn is_connected(&self, host: NodeId) -> bool {
+        let services = &self.context.services;
+        let peer = services.ledger.reader().roster().peer_of(host);
+        peer.is_some_and(|peer| services.control.is_connected(&peer))
     }
 
     /// Returns how long to wait for further offers. A nearby, slow copy of an agent must not end the
@@ -259,7 +282,7 @@ impl Surveyor<'_> {
             claimed_wait_ms,
             observed,
         }: Prospect,
-    ) -> Result<Target, Failure> {
+    ) -> Result<Target, CallError> {
         let submission = self.submission;
         let agent =
             agent.ok_or_else(|| Failure::unavailable("the node has not registered an agent yet"));
@@ -294,6 +317,9 @@ impl Surveyor<'_> {
         };
         // The heartbeat's waiting time counts only if the offer, which is newer, shows a full host.
         let is_full = offer.queued >= offer.slots;
+        let idle = self
+            .candidate(host, offer.intensity_mg_per_kwh, is_established)
+            .map_err(Failure::from)?;
         let candidate = Candidate {
             id: CandidateId {
                 host,
@@ -308,7 +334,7 @@ impl Surveyor<'_> {
             latency_ms: monotonic().since_ms(started),
             wait_ms: observed.believed_wait_ms(if is_full { claimed_wait_ms } else { 0 }),
             work: attached.as_deref().and_then(reported_work),
-            ..self.candidate(host, offer.intensity_mg_per_kwh, is_established)?
+            ..idle
         };
 
         let name = attached.and_then(|record| record.name);

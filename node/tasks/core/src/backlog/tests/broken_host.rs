@@ -58,6 +58,7 @@ fn simulate(count: u64, gap_ms: u64, programs: [(u64, u8); 2], full_ms: u64) -> 
             dispatcher.on_survey(
                 vec![offer(0, false), offer(1, now.0 < full_ms)],
                 Coverage::default(),
+                now,
             );
             drivers.insert(sequence, dispatcher);
         }

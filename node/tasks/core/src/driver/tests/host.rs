@@ -152,6 +152,12 @@ impl<'a> Host<'a> {
             .map(|run| run.id)
     }
 
+    pub(super) fn running(&self) -> impl Iterator<Item = RunId> {
+        let processes = self.processes.iter();
+        let running = processes.filter(|(_, it)| matches!(it.stage, Stage::Running { .. }));
+        running.map(|(run, _)| run.id)
+    }
+
     /// Returns the number of programs that run or wait.
     pub(super) fn load(&self) -> u32 {
         self.processes
@@ -363,7 +369,9 @@ impl<'a> Host<'a> {
                 }
                 let exit = if is_terminated {
                     Some(Exit::Stopped)
-                } else if self.setup.broken == Some(self.node) {
+                } else if self.setup.broken == Some(self.node)
+                    || self.setup.bad_parts.contains(&run.id.part)
+                {
                     Some(Exit::Code(1))
                 } else {
                     (ran_ms >= self.setup.parts_ms[run.id.part as usize]).then_some(Exit::Code(0))

@@ -9,12 +9,14 @@
 //! The [`Oracle`] watches what really happens on the hosts, and checks the invariants at each step.
 
 mod host;
+mod limits;
 mod machine;
 mod oracle;
 mod requester;
 mod scenarios;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 
 use mesh30k_backoff::SplitMix;
 use mesh30k_ledger::types::{NetworkKind, NodeId, TimeMs, Uftns};
@@ -59,6 +61,10 @@ struct Setup {
     slots: Vec<u32>,
     /// The node on which every program exits with code 1 at once.
     broken: Option<NodeId>,
+    /// The parts that exit with code 1 at once, on every node.
+    bad_parts: BTreeSet<u32>,
+    max_running: Option<NonZeroU32>,
+    max_fails: Option<NonZeroU32>,
     timeout_ms: Option<u64>,
     max_cost: Uftns,
     /// Interval at which the requester's journal reaches its disk even without a sync.
@@ -148,6 +154,9 @@ impl Setup {
             parts_ms,
             slots: slots.to_vec(),
             broken: None,
+            bad_parts: BTreeSet::new(),
+            max_running: None,
+            max_fails: None,
             timeout_ms: None,
             max_cost: Uftns::ftns(1),
             writeback_ms: STEP_MS,
@@ -165,6 +174,8 @@ impl Setup {
         submission.spec.options.at_most_once = self.kind == Kind::AtMostOnce;
         submission.spec.options.together = self.kind == Kind::Gang;
         submission.spec.options.timeout_ms = self.timeout_ms;
+        submission.spec.options.max_running = self.max_running;
+        submission.spec.options.max_fails = self.max_fails;
         submission.spec.program = match self.kind {
             Kind::Native | Kind::AtMostOnce | Kind::Gang => {
                 Program::Native(NativeProgram::default())
@@ -233,6 +244,7 @@ fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
         for host in &mut hosts {
             host.step(&weather, &mut oracle);
         }
+        oracle.on_running(requester.record(), hosts.iter().flat_map(Host::running));
         requester.step(&weather, &hosts, &mut oracle);
 
         for _ in 0..ROUNDS {

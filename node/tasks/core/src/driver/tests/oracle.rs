@@ -35,6 +35,10 @@ pub(super) struct Oracle {
     kind: Kind,
     pub(super) now_ms: u64,
     pub(super) executions: Vec<Execution>,
+    /// The most programs that have run at once.
+    pub(super) most_runs: usize,
+    /// The most parts without a result that have run at once, however many runs each had.
+    pub(super) most_parts: usize,
     /// How often each of [`Self::CASES`] has happened.
     pub(super) reached: BTreeMap<&'static str, u64>,
     /// The results that are on their hosts' disks.
@@ -88,6 +92,8 @@ impl Oracle {
             kind,
             now_ms: 0,
             executions: Vec::new(),
+            most_runs: 0,
+            most_parts: 0,
             reached: BTreeMap::new(),
             stored: BTreeSet::new(),
             results: BTreeMap::new(),
@@ -129,6 +135,16 @@ impl Oracle {
         let execution = self.executions.len() - 1;
         self.marks.insert(Self::mark_of(execution), vec![execution]);
         execution
+    }
+
+    /// These programs run now.
+    pub(super) fn on_running(&mut self, record: &TaskRecord, runs: impl Iterator<Item = RunId>) {
+        let parts: Vec<_> = runs.map(|id| id.part).collect();
+        self.most_runs = self.most_runs.max(parts.len());
+        let open = BTreeSet::from_iter(parts)
+            .intersection(record.waiting())
+            .count();
+        self.most_parts = self.most_parts.max(open);
     }
 
     /// Returns a number that identifies an execution, and whose sums identify sets of executions.

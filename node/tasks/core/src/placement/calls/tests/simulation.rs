@@ -229,7 +229,7 @@ impl<'a> World<'a> {
             dispatcher.on_granted(on);
             self.copy_at(on).reservations.remove(&reservation);
         }
-        dispatcher.on_survey(self.survey.clone(), Coverage::default());
+        dispatcher.on_survey(self.survey.clone(), Coverage::default(), self.now);
 
         let uncertain = dispatcher.probe_candidates(self.record, self.now);
         if let Some(on) = self.observed.take_probe(self.kind, &uncertain, self.now) {
