@@ -16,7 +16,8 @@
 //! | [`replay`] | a month of the economy, on recorded workloads and grid data (simulated) | |
 //! | [`scale`] | connections, traffic, CPU and memory of each role, at up to 30,000 nodes | |
 //! | [`sim`] | one run of the event timing simulator, with the causes of misses | |
-//! | [`tasks`] | task speed and overhead, blob transfer, placement | native code, GNU parallel, Temporal, rsync |
+//! | [`tasks`] | task speed and overhead, blob transfer, placement | native code, Temporal |
+//! | [`tasks::speed`] | everyday commands, from one table of workloads | ssh, rsync, Dask, GNU parallel, uv, tar, etcd |
 //!
 //! A benchmark starts the baseline server itself, on the same host, and skips the comparison if
 //! that server is not installed. Each benchmark returns a report that can be printed as tables or

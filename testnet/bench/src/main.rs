@@ -14,6 +14,7 @@ use mesh30k_bench::chart::ChartArgs;
 use mesh30k_bench::council::CouncilArgs;
 use mesh30k_bench::drafts::DraftsArgs;
 use mesh30k_bench::freeze::{FreezeArgs, FreezeCase};
+use mesh30k_bench::ledger::write_time::WriteTimeArgs;
 use mesh30k_bench::ledger::{self, LedgerOptions, replica};
 use mesh30k_bench::mesh::{self, MeshOptions};
 use mesh30k_bench::models::ModelsArgs;
@@ -25,6 +26,7 @@ use mesh30k_bench::scale::ScaleArgs;
 use mesh30k_bench::sim::{self, SimArgs};
 use mesh30k_bench::tasks::TaskBench;
 use mesh30k_bench::tasks::native::NativeArgs;
+use mesh30k_bench::tasks::speed::SpeedArgs;
 use mesh30k_sim::Scenario;
 use mesh30k_sim::StrategyKind;
 use serde::Serialize;
@@ -86,6 +88,9 @@ enum Bench {
     /// Benchmark ledger writes, transfers, failover and catch-up against etcd.
     #[command(after_help = "Example: mesh30k-bench ledger --out ledger")]
     Ledger(LedgerArgs),
+    /// Measure the seconds per write of the ledger or of etcd.
+    #[command(after_help = "Example: mesh30k-bench writes etcd --clients 64")]
+    Writes(WriteTimeArgs),
     /// Benchmark streamed model calls against LiteLLM's proxy, which the first run installs with
     /// pip.
     #[command(after_help = "Example: mesh30k-bench models")]
@@ -111,6 +116,12 @@ enum Bench {
     /// run installs with pip.
     #[command(after_help = "Example: mesh30k-bench native empty=1000 numpy")]
     Native(NativeArgs),
+    /// Time everyday work beside ssh, rsync, Dask and other tools, and compare each ratio with its
+    /// target.
+    #[command(after_help = "Examples:\n  \
+        mesh30k-bench speed\n  \
+        mesh30k-bench speed project pipe --runs 3 --scale 0.1")]
+    Speed(SpeedArgs),
     /// Draw the chart of comparisons from its table in the documentation.
     #[command(after_help = "Example: mesh30k-bench chart")]
     Chart(ChartArgs),
@@ -258,6 +269,19 @@ impl Bench {
             Self::Council(args) => args.run(json),
             Self::Repair(args) => args.run(json),
             Self::Native(args) => args.run(json),
+            Self::Speed(args) => {
+                let report = args.run(json)?;
+                print(json, &report, &report.lines())?;
+                report.check()
+            }
+            Self::Writes(args) => {
+                let seconds = args.run(json)?;
+                print(
+                    json,
+                    &seconds,
+                    &[format!("{:.3} ms per write", seconds * 1e3)],
+                )
+            }
             Self::Chart(args) => args.run(),
             Self::Tasks(bench) => {
                 let report = bench.run(json)?;

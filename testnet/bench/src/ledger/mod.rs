@@ -22,6 +22,7 @@ pub mod ours;
 pub mod replica;
 pub mod result;
 pub mod transfers;
+pub mod write_time;
 pub mod writes;
 
 use std::io::Write as _;

@@ -37,18 +37,30 @@ pub struct Writes {
 
 /// Measures each system in turn.
 pub fn run(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Writes> {
-    let mut writes = transfers(dir, duration, bench_context)?;
+    let mut writes = transfers(dir, &CLIENTS, duration, bench_context)?;
     writes.log = values(
         Side::Log(program::this()?),
         &dir.join("log"),
+        &CLIENTS,
         duration,
         bench_context,
     )?;
-    writes.etcd = values(Side::Etcd, &dir.join("etcd"), duration, bench_context)?;
+    writes.etcd = values(
+        Side::Etcd,
+        &dir.join("etcd"),
+        &CLIENTS,
+        duration,
+        bench_context,
+    )?;
     Ok(writes)
 }
 
-fn transfers(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Result<Writes> {
+pub(super) fn transfers(
+    dir: &Path,
+    counts: &[usize],
+    duration: Duration,
+    bench_context: &BenchContext,
+) -> Result<Writes> {
     let runtime = runtime()?;
     let ours = LedgerNetwork::start(&dir.join("writes"), VALIDATORS, bench_context)?;
     let leader = ours.leader_api()?;
@@ -64,7 +76,7 @@ fn transfers(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Re
         bytes,
         ..Writes::default()
     };
-    for clients in CLIENTS {
+    for &clients in counts {
         let load = runtime.block_on(async {
             let mut all = Vec::with_capacity(clients);
             for payer in payers.by_ref().take(clients) {
@@ -82,9 +94,10 @@ fn transfers(dir: &Path, duration: Duration, bench_context: &BenchContext) -> Re
 
 /// Measures puts, using the same client for either system. Returns an empty list if the system is
 /// not installed.
-fn values(
+pub(super) fn values(
     side: Side,
     dir: &Path,
+    counts: &[usize],
     duration: Duration,
     bench_context: &BenchContext,
 ) -> Result<Vec<Load>> {
@@ -94,12 +107,12 @@ fn values(
         "our log"
     };
     let runtime = runtime()?;
-    let mut loads = Vec::with_capacity(CLIENTS.len());
+    let mut loads = Vec::with_capacity(counts.len());
     let Some(cluster) = runtime.block_on(Cluster::start(side, dir))? else {
         return Ok(loads);
     };
 
-    for clients in CLIENTS {
+    for &clients in counts {
         let load = runtime.block_on(async {
             let leader = cluster
                 .clients()

@@ -1,19 +1,16 @@
-//! `bench map`: `colstats.wasm` over a large CSV file, as a task and with GNU parallel.
+//! `bench map`: `colstats.wasm` over a large CSV file, before and after an append.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write as _};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use mesh30k_sandbox::programs::COLSTATS;
 use mesh30k_testnet::demo::grid_task::{self, COLUMNS, INPUT_FILE, MODULE_FILE};
 
 use super::report::TaskReport;
 use super::testbed::{Testbed, VERIFY_MODES};
-use super::timed::{Timed, succeeds};
+use super::timed::Timed;
 
-const RUN_WASI: &str = include_str!("run_wasi.py");
-const ADVICE: &str =
-    "Install the baseline with `apt-get install parallel` and `pip install 'wasmtime==48.*'`.";
 /// Number of rows in one day of the grid data.
 const DAY_ROWS: usize = 6 * 24;
 
@@ -27,37 +24,21 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
     bed.write(MODULE_FILE, COLSTATS)?;
     bed.warm_up(COLSTATS, &["--merge"], b"")?;
 
-    let mut baseline = None;
     let mut cli_kib = 0_u64;
     for (first_year, (_, verify)) in [1_000, 5_000].into_iter().zip(VERIFY_MODES) {
         // Other years give the same totals but other blobs, so the second task cannot reuse
         // anything from the first.
         generate(bed, header, rows, first_year, megabytes)?;
-        if report.measurements.is_empty() {
-            baseline = gnu_parallel(bed, &mut report)?;
-        }
 
         let columns = COLUMNS.join(" ");
         let args = format!(
             "run {MODULE_FILE} --input {INPUT_FILE} --split csv --verify {verify} -- {columns}"
         );
         let task = Timed::run(&mut bed.mesh30k(&args))?;
-        let baseline_s = baseline.as_ref().map(|run| run.seconds);
-        report.compare(
-            format!("run --verify {verify}"),
-            task.seconds,
-            "s",
-            baseline_s,
-        );
+        report.add(format!("run --verify {verify}"), task.seconds, "s");
         let status = bed.last_task()?;
         report.add("  parts", status.parts.into(), "");
         report.add("  parts on other nodes", status.bill.paid_parts.into(), "");
-        if let Some(baseline) = &baseline {
-            ensure!(
-                merge(bed, &task)? == merge(bed, baseline)?,
-                "the task's totals differ from those of GNU parallel"
-            );
-        }
 
         let day: String = rows.split_inclusive('\n').take(DAY_ROWS).collect();
         OpenOptions::new()
@@ -66,12 +47,7 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
             .write_all(day.as_bytes())?;
         let again = Timed::run(&mut bed.mesh30k(&args))?;
         let status = bed.last_task()?;
-        report.compare(
-            "  again after appending a day",
-            again.seconds,
-            "s",
-            baseline_s,
-        );
+        report.add("  again after appending a day", again.seconds, "s");
         report.add(
             "  parts that ran again",
             status.parts.saturating_sub(status.bill.cached_parts).into(),
@@ -108,42 +84,4 @@ fn generate(
     }
     // Write the file back now, so that the disk is idle during the measurement.
     Ok(file.into_inner()?.sync_all()?)
-}
-
-/// Runs the compiled module in large blocks, which is GNU parallel's fastest mode. Returns `None`
-/// if the baseline is not installed.
-fn gnu_parallel(bed: &Testbed, report: &mut TaskReport) -> Result<Option<Timed>> {
-    if !succeeds("parallel", &["--minversion", "20160822"])
-        || !succeeds("python3", &["-c", "import wasmtime"])
-    {
-        report.skipped = Some(ADVICE);
-        return Ok(None);
-    }
-
-    bed.write("run_wasi.py", RUN_WASI)?;
-    let runner = format!("run_wasi.py {MODULE_FILE}");
-    let run_empty = || Timed::run(&mut bed.command("python3", &format!("{runner} --merge")));
-    // The first run compiles the module.
-    let startup = run_empty().and_then(|_| run_empty())?;
-
-    // wasmtime refuses a single read of more than 128 MiB, so the blocks cannot be much larger.
-    let args = format!(
-        "--pipepart -a {INPUT_FILE} --block 64M --header : -k python3 {runner} {}",
-        COLUMNS.join(" ")
-    );
-    let run = Timed::run(&mut bed.command("parallel", &args))?;
-    report.add("GNU parallel", run.seconds, "s");
-    report.add(
-        "  of which starting Python and wasmtime",
-        startup.seconds,
-        "s",
-    );
-    Ok(Some(run))
-}
-
-/// Adds up the partial totals that a run has printed.
-fn merge(bed: &Testbed, run: &Timed) -> Result<Vec<u8>> {
-    bed.write("partial.csv", &run.stdout)?;
-    let args = format!("run {MODULE_FILE} --input partial.csv --local -- --merge");
-    Ok(Timed::run(&mut bed.mesh30k(&args))?.stdout)
 }

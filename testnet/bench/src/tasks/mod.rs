@@ -4,11 +4,11 @@
 //! | command | measures | baseline |
 //! |---|---|---|
 //! | `sqlite` | a CPU-bound program in the sandbox | the same source, compiled natively |
-//! | `map` | time and memory of a map over a large CSV file | GNU parallel with wasmtime |
+//! | `map` | the memory of a map over a large CSV file, and its rerun after an append | |
 //! | `parts` | the overhead of paid parts | activities on Temporal's dev server |
 //! | `queue` | memory, traffic and recovery with many waiting tasks | the idle mesh |
 //! | `subscribers` | how close to T real programs act, by their own logs | |
-//! | `blob` | the transfer of a large file between nodes | rsync over ssh |
+//! | `blob` | the transfer of a large file to four nodes | |
 //! | `green` | the emissions with `--prefer green` | even placement |
 //! | `load` | event timing while all nodes run tasks | the idle mesh |
 //! | `owner` | the owner's program on every core, while the host runs foreign jobs | the idle mesh |
@@ -18,7 +18,7 @@
 //! measures only mesh30k.
 //!
 //! [`native`] compares native jobs with HyperQueue, GNU parallel and Dask. It is a script, and
-//! prints its own report.
+//! prints its own report. [`speed`] times everyday commands beside ssh, rsync, Dask and others.
 
 mod blob;
 mod green;
@@ -30,6 +30,7 @@ mod parts;
 mod private_mesh;
 mod queue;
 mod report;
+pub mod speed;
 mod sqlite;
 mod subscribers;
 mod testbed;
@@ -60,7 +61,7 @@ pub enum TaskBench {
         #[command(flatten)]
         testbed: TestbedArgs,
     },
-    /// Benchmark a map over a CSV file on four nodes against GNU parallel.
+    /// Measure the memory of a map over a CSV file on four nodes, and its rerun after an append.
     #[command(after_help = "Example: mesh30k-bench map --megabytes 50")]
     Map {
         /// Size of the CSV file, in MB.
@@ -87,7 +88,7 @@ pub enum TaskBench {
             mesh30k-bench subscribers --scenarios groups --agents 3000,12000"
     )]
     Subscribers(SubscribersArgs),
-    /// Benchmark blob transfer between nodes against rsync over ssh.
+    /// Measure how many copies of a blob its origin sends to reach four nodes.
     #[command(after_help = "Example: mesh30k-bench blob --megabytes 100")]
     Blob {
         /// Size of the blob, in MB.

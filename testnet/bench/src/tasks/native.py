@@ -6,12 +6,11 @@
   inputs=10000   the start of a further part with so many cached input files, against cp -r
   image=30       whole commands with a cached container image, against the same commands without it
   sleep=200      parts of one second, against the ideal time
-  tunnel=1000    so many MiB through a forwarded port, against ssh -L
   large=100000   the nodes' peak memory and the time of `task show`, for one task with so many parts
 
 Both sides use all cores, and are warmed up first. The results of both are checked. Only mesh30k confines its jobs.
 The machine must be idle, because a host gives the jobs of other members the lowest priority.
-The first run installs HyperQueue and Dask with pip. GNU parallel, OpenSSH, skopeo and docker-registry must be on PATH. Needs Linux.
+The first run installs HyperQueue and Dask with pip. GNU parallel, skopeo and docker-registry must be on PATH. Needs Linux.
 """
 
 import argparse
@@ -22,7 +21,6 @@ import math
 import os
 import re
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
@@ -37,15 +35,6 @@ CORES = len(os.sched_getaffinity(0))
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 FURTHER_PARTS = 10
 COPIES = 3
-# Sends the number of MiB that each client asks for, on the port in its argument.
-SOURCE = """
-import socket, sys
-server = socket.create_server(("127.0.0.1", int(sys.argv[1])))
-while True:
-    with server.accept()[0] as client:
-        for _ in range(int(client.recv(32) or 0)):
-            client.sendall(bytes(1 << 20))
-"""
 
 
 def cpu_seconds(pid):
@@ -94,23 +83,6 @@ def measure(action, count, read_cpu):
 def require(condition, failure):
     if not condition:
         sys.exit(f"the benchmark is invalid: {failure}")
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
-
-
-def download(port, mib):
-    """Reads from SOURCE, as soon as the port leads to it."""
-    for _ in range(300):
-        with contextlib.suppress(ConnectionError), socket.create_connection(("127.0.0.1", port)) as connection:
-            connection.sendall(str(mib).encode())
-            buffer = bytearray(1 << 20)
-            if received := sum(iter(lambda: connection.recv_into(buffer), 0)):
-                return require(received == mib << 20, f"{received} bytes arrived")
-        time.sleep(0.1)
-    require(False, f"port {port} leads nowhere")
 
 
 def small_call(seed):
@@ -292,31 +264,6 @@ class Bench:
     def sleep(self, count):
         _, ours = self.measure_run(count, f"--array=1-{count}", "--", "sleep", "1")
         return "at most 1.05", {"mesh30k": ours, "ideal": {"seconds": math.ceil(count / CORES)}}
-
-    def tunnel(self, mib):
-        ours, theirs, source, sshd = (free_port() for _ in range(4))
-        key = self.folder / "ssh-key"
-        self.command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
-        if os.geteuid() == 0:
-            Path("/run/sshd").mkdir(exist_ok=True)
-        no_checks = ["-oStrictHostKeyChecking=no", "-oUserKnownHostsFile=/dev/null", "-oConnectionAttempts=10"]
-        commands = [
-            [os.environ["MESH30K"], "run", "--host=host", f"--port={ours}:8000", "--", "python3", "-c", SOURCE, "8000"],
-            [sys.executable, "-c", SOURCE, str(source)],
-            ["/usr/sbin/sshd", "-D", "-f/dev/null", f"-oListenAddress=127.0.0.1:{sshd}", f"-h{key}", "-oPidFile=none",
-             f"-oAuthorizedKeysFile={key}.pub", "-oStrictModes=no"],
-            ["ssh", "-N", "-F/dev/null", f"-i{key}", f"-p{sshd}", f"-L{theirs}:127.0.0.1:{source}", *no_checks, "127.0.0.1"],
-        ]
-        quiet = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.DEVNULL)
-        sides = {}
-        with contextlib.ExitStack() as stack:
-            for words in commands:
-                process = stack.enter_context(subprocess.Popen(words, cwd=self.folder, env=self.requester.variables, **quiet))
-                stack.callback(process.terminate)
-            for name, port, read_cpu in [("mesh30k", ours, self.nodes_cpu), ("ssh -L", theirs, dict)]:
-                download(port, 1)
-                sides[name] = measure(lambda: download(port, mib), mib, read_cpu)[1]
-        return "at most 2; a part is 1 MiB", sides
 
     def large(self, count):
         _, ours = self.measure_run(count, f"--array=1-{count}", "--", "true")

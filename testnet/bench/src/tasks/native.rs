@@ -13,13 +13,13 @@ const REGISTRY: (&str, &str) = (
     "registry.py",
     include_str!("../../../../tests/tests/extended/native/registry.py"),
 );
-const SDK_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/sdk");
+pub(super) const SDK_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/sdk");
 
 /// Arguments of the native benchmark.
 #[derive(Args, Debug)]
 pub struct NativeArgs {
-    /// Scenarios, each with an optional count: empty, files, numpy, inputs, image, sleep, tunnel,
-    /// large. Default: all.
+    /// Scenarios, each with an optional count: empty, files, numpy, inputs, image, sleep, large.
+    /// Default: all.
     #[arg(value_name = "NAME[=COUNT]")]
     scenarios: Vec<String>,
     /// Node binary to measure. Default: the `mesh30k` next to this executable.

@@ -1,6 +1,7 @@
 //! A private mesh of a requester and hosts, started as users do: with `init`, `invite` and `join`.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -58,13 +59,24 @@ impl PrivateMesh {
 
     /// Starts `count` members, and at least two.
     pub(super) fn with_members(args: &TestbedArgs, count: usize) -> Result<Self> {
+        Self::with_tools(args, count, &[])
+    }
+
+    /// Like [`Self::with_members`], and puts the programs `tools` on the members' `PATH`.
+    pub(super) fn with_tools(args: &TestbedArgs, count: usize, tools: &[PathBuf]) -> Result<Self> {
         let program = program::mesh30k(args.program.as_deref())?;
         let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
         let folder = Folder::of(args.dir.as_deref())?;
         let mut ports = Ports::default();
         let mut start = |name: &str, command: &str| -> Result<Member> {
             let command = format!("{command} --name {name}");
-            let mut member = Member::start(&program, folder.path.join(name), &command, &mut ports)?;
+            let mut member = Member::start(
+                &program,
+                folder.path.join(name),
+                &command,
+                tools,
+                &mut ports,
+            )?;
             member.wait_ready(&stop)?;
             Ok(member)
         };
@@ -133,13 +145,26 @@ impl Member {
         self.wait_ready(stop)
     }
 
-    fn start(program: &Path, home: PathBuf, command: &str, ports: &mut Ports) -> Result<Self> {
+    fn start(
+        program: &Path,
+        home: PathBuf,
+        command: &str,
+        tools: &[PathBuf],
+        ports: &mut Ports,
+    ) -> Result<Self> {
         ensure!(
             !home.exists(),
             "{} exists; delete it, or choose another --dir",
             home.display()
         );
-        fs::create_dir_all(&home).with_context(|| format!("cannot create {}", home.display()))?;
+        let bin = home.join("bin");
+        fs::create_dir_all(&bin).with_context(|| format!("cannot create {}", bin.display()))?;
+        for tool in tools {
+            symlink(
+                tool,
+                bin.join(tool.file_name().context("a tool has no name")?),
+            )?;
+        }
 
         let p2p_port = ports.free()?;
         let api_port = ports.free()?;
@@ -196,14 +221,10 @@ fn start_node(program: &Path, home: &Path, command: &str) -> Result<NodeProcess>
 /// Returns the arguments with which `env` runs `program` without this user's variables. `command`
 /// is split at spaces.
 fn env_arguments(program: &Path, home: &Path, command: &str) -> Vec<String> {
+    let path = format!("PATH={}/bin:/usr/local/bin:/usr/bin:/bin", home.display());
     let home = format!("HOME={}", home.display());
     let program = program.display().to_string();
-    let start = [
-        "-i",
-        "PATH=/usr/local/bin:/usr/bin:/bin",
-        home.as_str(),
-        program.as_str(),
-    ];
+    let start = ["-i", path.as_str(), home.as_str(), program.as_str()];
     start
         .into_iter()
         .chain(command.split_whitespace())
