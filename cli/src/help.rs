@@ -2,10 +2,12 @@
 //!
 //! - This module groups the commands in `mesh30k --help` by topic.
 //! - `hint` suggests a replacement for a misplaced or mistyped name, using the tables in `names`.
+//! - `named` parses a valid command line without building the other commands.
 //! - `private` removes money from the help in a private mesh.
 //! - `short` reduces `-h` to one screen.
 
 mod hint;
+mod named;
 mod names;
 mod private;
 mod short;
@@ -15,8 +17,9 @@ mod tests;
 use std::ffi::OsString;
 
 use clap::error::ErrorKind;
-use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
+use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
 
+pub(crate) use self::named::subcommands;
 use crate::{Cli, networks};
 
 const GROUPS: [(&str, &[&str]); 3] = [
@@ -50,13 +53,22 @@ const GROUPS: [(&str, &[&str]); 3] = [
 /// Parses the program's arguments, including its name. As in clap, a request for help is returned
 /// as an error.
 pub(crate) fn parse(arguments: &[OsString], version: &'static str) -> Result<Cli, clap::Error> {
+    let matches = match named::parse(arguments, version) {
+        Some(parsed) => parsed?,
+        None => parse_with_all_commands(arguments, version)?,
+    };
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    cli.session.network = networks::option_in(&matches);
+    Ok(cli)
+}
+
+fn parse_with_all_commands(
+    arguments: &[OsString],
+    version: &'static str,
+) -> Result<ArgMatches, clap::Error> {
     let root = networks::accept_option_below(Cli::command().version(version));
     let error = match grouped(root).try_get_matches_from(arguments) {
-        Ok(matches) => {
-            let mut cli = Cli::from_arg_matches(&matches)?;
-            cli.session.network = networks::option_in(&matches);
-            return Ok(cli);
-        }
+        Ok(matches) => return Ok(matches),
         Err(error) => error,
     };
 

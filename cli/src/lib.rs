@@ -84,98 +84,102 @@ struct Cli {
     command: WithMode<Command>,
 }
 
-#[derive(Subcommand)]
-enum Command {
-    /// Run a command, a WebAssembly program or an agent on the mesh.
-    ///
-    /// The program's stdout goes to stdout, with the parts in order. Its stderr and the progress go
-    /// to stderr. Ctrl-C cancels the task. A host sees the input of the parts that it runs.
-    ///
-    /// A native command runs confined, in a fresh directory. Files below the current directory that
-    /// its arguments name are sent along; add others with --project or --mount. The files that it
-    /// writes come back.
-    Run(Box<cmd::run::Run>),
-    /// List, inspect, cancel and retry tasks; fetch their output.
-    #[command(
-        subcommand,
-        after_help = "For the carbon emissions of tasks, run `mesh30k market carbon report`."
-    )]
-    Task(cmd::task::Task),
-    /// Write, approve, run and schedule workflows of several steps.
-    #[command(subcommand)]
-    Plan(cmd::plan::Plan),
-    /// Ask several models, and get one answer with its sources.
-    ///
-    /// The cheaper models answer in parallel. If they disagree, the strongest model is asked. If
-    /// the question is open, it merges their drafts. The hosts of the models see the question.
-    Ask(cmd::ask::Ask),
-    /// List, add, check and serve language models.
-    #[command(subcommand)]
-    Model(cmd::model::Model),
-    /// Talk to models or stateful agents in named conversations.
-    Chat(cmd::chat::Chat),
-    /// Let others call your script, model or a person as an agent.
-    #[command(subcommand)]
-    Agent(cmd::agent::Agent),
-    /// Broadcast to all agents, ask them, or make them act at one time.
-    #[command(subcommand)]
-    Event(cmd::event::Event),
-    /// Create a private mesh and run its first node.
-    Init(cmd::init::Init),
-    /// Print a token with which another machine can join this mesh.
-    Invite(cmd::invite::Invite),
-    /// Join a mesh or a public network, and run a node.
-    Join(cmd::join::Join),
-    /// Show the node's health and alerts, once or live.
-    Status(cmd::status::Status),
-    /// Open the web dashboard, or serve it with signing keys.
-    Dashboard(cmd::dashboard::Dashboard),
-    /// Diagnose problems, explain why something is stuck, and repair it.
-    Doctor(cmd::doctor::Doctor),
-    /// Manage this node: service, update, backup, files, logs, API, MCP.
-    #[command(subcommand)]
-    Node(cmd::node::Node),
-    /// List nodes and agents, remove members, and review SLOs and faults.
-    #[command(subcommand)]
-    Mesh(cmd::mesh::Mesh),
-    /// Get, check and send FTNS (the currency); manage keys and stake.
-    #[command(subcommand)]
-    Wallet(cmd::wallet::Wallet),
-    /// Share models and data, trade credits, and report carbon emissions.
-    #[command(subcommand)]
-    Market(cmd::market::Market),
-    /// Propose changes and vote; show parameters, roles and validators.
-    #[command(subcommand)]
-    Gov(cmd::gov::Gov),
-    /// Show a block, node, validator, account, transaction or proposal.
-    #[command(subcommand)]
-    Show(cmd::show::Show),
-    /// Pause the work in a scope immediately (emergency stop).
-    ///
-    /// Jobs are paused, and continue after the thaw. Calls to attached agents are ended, and sent
-    /// again after the thaw, unless they must run at most once. Model calls fail.
-    ///
-    /// No event's action starts, but one that has started runs on. To end it, stop its agent.
-    ///
-    /// This works in a private mesh and on a public network. To resume, run `mesh30k thaw`.
-    Freeze(cmd::freeze::Freeze),
-    /// End a freeze early.
-    Thaw(cmd::freeze::Thaw),
-    /// Add and list networks; create a public one, and renew its file.
-    #[command(subcommand)]
-    Network(cmd::network::Network),
-    /// Run a local test network with a demo.
-    #[command(subcommand)]
-    Testnet(cmd::testnet::Testnet),
-    /// Print a shell completion script.
-    #[command(hide = true)]
-    Completions(cmd::describe::Completions),
-    /// Generate a man page for each command.
-    #[command(hide = true)]
-    Manual(cmd::describe::Manual),
-    /// Print the OpenAPI 3.1 description of the node's HTTP API.
-    #[command(hide = true)]
-    Openapi(cmd::describe::Openapi),
+help::subcommands! {
+    #[derive(Subcommand)]
+    enum Command {
+        /// Run a command, a WebAssembly program or an agent on the mesh.
+        ///
+        /// The program's stdout goes to stdout, with the parts in order. Its stderr and the
+        /// progress go to stderr. Ctrl-C cancels the task. A host sees the input of the parts that
+        /// it runs.
+        ///
+        /// A native command runs confined, in a fresh directory. Files below the current directory
+        /// that its arguments name are sent along; add others with --project or --mount. The files
+        /// that it writes come back.
+        Run(Box<cmd::run::Run>),
+        /// List, inspect, cancel and retry tasks; fetch their output.
+        #[command(
+            subcommand,
+            after_help = "For the carbon emissions of tasks, run `mesh30k market carbon report`."
+        )]
+        Task(cmd::task::Task),
+        /// Write, approve, run and schedule workflows of several steps.
+        #[command(subcommand)]
+        Plan(cmd::plan::Plan),
+        /// Ask several models, and get one answer with its sources.
+        ///
+        /// The cheaper models answer in parallel. If they disagree, the strongest model is asked.
+        /// If the question is open, it merges their drafts. The hosts of the models see the
+        /// question.
+        Ask(cmd::ask::Ask),
+        /// List, add, check and serve language models.
+        #[command(subcommand)]
+        Model(cmd::model::Model),
+        /// Talk to models or stateful agents in named conversations.
+        Chat(cmd::chat::Chat),
+        /// Let others call your script, model or a person as an agent.
+        #[command(subcommand)]
+        Agent(cmd::agent::Agent),
+        /// Broadcast to all agents, ask them, or make them act at one time.
+        #[command(subcommand)]
+        Event(cmd::event::Event),
+        /// Create a private mesh and run its first node.
+        Init(cmd::init::Init),
+        /// Print a token with which another machine can join this mesh.
+        Invite(cmd::invite::Invite),
+        /// Join a mesh or a public network, and run a node.
+        Join(cmd::join::Join),
+        /// Show the node's health and alerts, once or live.
+        Status(cmd::status::Status),
+        /// Open the web dashboard, or serve it with signing keys.
+        Dashboard(cmd::dashboard::Dashboard),
+        /// Diagnose problems, explain why something is stuck, and repair it.
+        Doctor(cmd::doctor::Doctor),
+        /// Manage this node: service, update, backup, files, logs, API, MCP.
+        #[command(subcommand)]
+        Node(cmd::node::Node),
+        /// List nodes and agents, remove members, and review SLOs and faults.
+        #[command(subcommand)]
+        Mesh(cmd::mesh::Mesh),
+        /// Get, check and send FTNS (the currency); manage keys and stake.
+        #[command(subcommand)]
+        Wallet(cmd::wallet::Wallet),
+        /// Share models and data, trade credits, and report carbon emissions.
+        #[command(subcommand)]
+        Market(cmd::market::Market),
+        /// Propose changes and vote; show parameters, roles and validators.
+        #[command(subcommand)]
+        Gov(cmd::gov::Gov),
+        /// Show a block, node, validator, account, transaction or proposal.
+        #[command(subcommand)]
+        Show(cmd::show::Show),
+        /// Pause the work in a scope immediately (emergency stop).
+        ///
+        /// Jobs are paused, and continue after the thaw. Calls to attached agents are ended, and
+        /// sent again after the thaw, unless they must run at most once. Model calls fail.
+        ///
+        /// No event's action starts, but one that has started runs on. To end it, stop its agent.
+        ///
+        /// This works in a private mesh and on a public network. To resume, run `mesh30k thaw`.
+        Freeze(cmd::freeze::Freeze),
+        /// End a freeze early.
+        Thaw(cmd::freeze::Thaw),
+        /// Add and list networks; create a public one, and renew its file.
+        #[command(subcommand)]
+        Network(cmd::network::Network),
+        /// Run a local test network with a demo.
+        #[command(subcommand)]
+        Testnet(cmd::testnet::Testnet),
+        /// Print a shell completion script.
+        #[command(hide = true)]
+        Completions(cmd::describe::Completions),
+        /// Generate a man page for each command.
+        #[command(hide = true)]
+        Manual(cmd::describe::Manual),
+        /// Print the OpenAPI 3.1 description of the node's HTTP API.
+        #[command(hide = true)]
+        Openapi(cmd::describe::Openapi),
+    }
 }
 
 /// The command line as it was given. [`main`] copies it before it overwrites the secrets in
