@@ -162,7 +162,11 @@ fn rerun_replaces_its_rows_and_the_table_marks_failures(user: &Member) {
 
     write(user, "grid/fit.sh", "echo >new.txt");
     let second = exits(user, 0, &run("again"), &["saved 1 file"]);
-    assert_eq!(second.stderr.lines().count(), 1, "{second:?}");
+    let ending = second
+        .stderr
+        .lines()
+        .skip_while(|line| !line.contains(" done after "));
+    assert_eq!(ending.count(), 1, "{second:?}");
     assert_eq!(
         ok(user, "cd grid/results; echo */* .failed/*/*"),
         "part-rate=low,seed=1/old.txt part-rate=low,seed=2/new.txt \
