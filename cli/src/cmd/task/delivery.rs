@@ -20,7 +20,7 @@ mod majority;
 pub(super) mod output_dir;
 pub(super) mod progress;
 mod provenance;
-mod recording;
+pub(super) mod recording;
 pub(super) mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};

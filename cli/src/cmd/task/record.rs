@@ -1,14 +1,15 @@
 //! Provenance: the record that says which code has produced each result of a task.
 //!
 //! At a submission, `origin` compares the `sent_files` with the `commit`, and gives the node the
-//! command and the `changes`, with their `patch`. Later, a [`Record`] joins each `revision` with the
-//! task's parts. `task show` prints it, and `files` saves it beside the results, where it outlives
-//! the task.
+//! command and the `changes`, with their `patch`. Later, a [`Record`] joins each `revision` with
+//! the task's parts. `task show` prints it, and `files` saves it beside the results, where it
+//! outlives the task.
 //!
 //! # Invariants
-//! - A record has no content of a file that was not sent, and no secret that `redaction` recognises.
-//! - A file that was sent is as in the commit, or is in the patch, or is listed or counted as missing
-//!   from it.
+//! - A record has no content of a file that was not sent, and no secret that `redaction`
+//!   recognises.
+//! - A file that was sent is as in the commit, or is in the patch, or is listed or counted as
+//!   missing from it.
 
 pub(super) mod changes;
 mod commit;
@@ -20,7 +21,6 @@ pub(super) mod revision;
 pub(super) mod sent_files;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use anyhow::Result;
 use mesh30k_api::tasks::{PartRow, PartStatus, TaskState, TaskStatus};
@@ -30,8 +30,6 @@ use serde::Serialize;
 
 use self::redaction::without_credentials;
 use self::revision::Revision;
-use super::delivery::output_dir::{FAILED_DIR, STOPPED_DIR};
-use super::delivery::part_dirs;
 use crate::member_names::MemberNames;
 
 /// Maximum total size of the copies of the shared arguments in all rows. Beyond it, the rows have
@@ -64,19 +62,19 @@ struct Row {
     /// The job's command, for a shell.
     #[serde(skip_serializing_if = "Option::is_none")]
     command: Option<String>,
-    /// Replaces `command` if that is too long to repeat: the arguments from the first placeholder on.
+    /// Replaces `command` if that is too long to repeat: the arguments from the first placeholder
+    /// on.
     #[serde(skip_serializing_if = "Option::is_none")]
     own_arguments: Option<String>,
 }
 
 impl Record {
-    /// Returns the record of a task whose results are in `dir`, or `None` if the caller may not read
-    /// it.
+    /// Returns the record of a task, or `None` if the caller may not read it.
     pub(super) fn fetch(
         client: &ApiClient,
         task: &TaskStatus,
         names: &MemberNames,
-        dir: Option<&Path>,
+        directory_of: impl Fn(&PartRow) -> Option<String>,
     ) -> Result<Option<Self>> {
         // The parts come first, so that a concurrent retry cannot give one an unknown revision.
         let parts = client.task_parts(&task.id)?;
@@ -89,7 +87,7 @@ impl Record {
         let repeats_shared = shared_bytes.sum::<usize>() * parts.len() <= REPEATED_BYTES_MAX;
         let mut rows = Vec::new();
         for part in &parts {
-            let mut row = Row::new(task, part, names, dir);
+            let mut row = Row::new(task, part, names, directory_of(part));
             if let Some(revision) = revisions.iter().find(|it| it.number == part.revision) {
                 row.set_command(revision, &part.args, repeats_shared);
             }
@@ -108,7 +106,12 @@ impl Record {
 }
 
 impl Row {
-    fn new(task: &TaskStatus, row: &PartRow, names: &MemberNames, dir: Option<&Path>) -> Self {
+    fn new(
+        task: &TaskStatus,
+        row: &PartRow,
+        names: &MemberNames,
+        directory: Option<String>,
+    ) -> Self {
         let values = row.values.iter().map(|value| without_credentials(value));
         Self {
             part: row.part,
@@ -116,7 +119,7 @@ impl Row {
             state: row.status,
             exit_code: row.finished_result().map(|result| result.exit.code()),
             host: row.host.map(|host| names.of_node(host)),
-            directory: dir.and_then(|dir| directory(task, row, dir)),
+            directory,
             revision: row.revision,
             command: None,
             own_arguments: None,
@@ -131,22 +134,4 @@ impl Row {
             self.own_arguments = Some(revision.redacted(args).to_string());
         }
     }
-}
-
-/// Returns the directory below `results` that has a part's files, if it can have any.
-fn directory(task: &TaskStatus, row: &PartRow, results: &Path) -> Option<String> {
-    let dirs = part_dirs(task, row);
-    let own = match row.status {
-        PartStatus::Done => dirs.own.clone(),
-        PartStatus::Failed => format!("{FAILED_DIR}/{}", dirs.own),
-        PartStatus::Stopped => format!("{STOPPED_DIR}/{}", dirs.own),
-        _ => return None,
-    };
-    if results.join(&own).is_dir() {
-        return Some(own.trim_end_matches('/').to_owned());
-    }
-
-    let may_share = !dirs.is_row() || !task.key_columns.is_empty();
-    let shared = dirs.shared.strip_suffix('/').unwrap_or(".");
-    (row.status == PartStatus::Done && may_share).then(|| shared.to_owned())
 }

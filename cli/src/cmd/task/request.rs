@@ -262,8 +262,8 @@ impl Request {
         self.prepare_for(session, None, typed)
     }
 
-    /// Stores the program again, for a retry of the task that `keeper` has. `typed` has the arguments
-    /// from which this request was parsed.
+    /// Stores the program again, for a retry of the task that `keeper` has. `typed` has the
+    /// arguments from which this request was parsed.
     pub(super) fn rebuild(
         &mut self,
         session: &Session,
@@ -427,7 +427,8 @@ impl Request {
             let sending = Sending {
                 arguments: typed.arguments,
                 created_dir,
-                root: &root,
+                current: root.current(),
+                is_project: root.is_project,
                 files: sent,
                 named: mounts.requested(),
                 image: image_name,

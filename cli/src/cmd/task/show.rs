@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 
 use super::delivery::destination::results_dir;
 use super::delivery::failures::Tail;
-use super::delivery::{group, progress};
+use super::delivery::{group, progress, recording};
 use super::limits::HigherLimits;
 use super::record::Record;
 use super::record::revision::{self, Revision};
@@ -51,7 +51,8 @@ const QUEUED_ROWS_MAX: usize = 3;
 pub(crate) struct Show {
     #[command(flatten)]
     task: TaskId,
-    /// Also show every step of every part, all changed files and packages, and the sources of the carbon estimate.
+    /// Also show every step of every part, all changed files and packages, and the sources of the
+    /// carbon estimate.
     #[arg(long, short)]
     verbose: bool,
 }
@@ -99,7 +100,9 @@ impl Show {
 fn with_record(session: &Session, client: &ApiClient, task: &TaskStatus) -> Result<Value> {
     let own_dir = || Some(results_dir()?.join(task.id.short()));
     let dir = task.output_dir.as_ref().map(PathBuf::from).or_else(own_dir);
-    let record = Record::fetch(client, task, &MemberNames::of(session), dir.as_deref())?;
+    let record = Record::fetch(client, task, &MemberNames::of(session), |row| {
+        recording::directory(task, row, dir.as_deref()?)
+    })?;
     let revisions = record.iter().flat_map(|record| &record.revisions);
     let patches = revisions.filter_map(|it| Some((it.patch.as_ref()?, &it.patch_text)));
 

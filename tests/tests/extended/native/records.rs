@@ -1,12 +1,14 @@
 //! The second day of a sweep: fix a bug, rerun the failed rows, gather the results, and trace them.
 
+use std::time::Duration;
+
 use mesh30k_api::routes;
 use mesh30k_api::tasks::{NewCode, PartRow, PartStatus, RetryRequest, RevisionParams};
 use mesh30k_client::ClientError;
 use mesh30k_ledger::types::Hash;
-use mesh30k_tests::cli::MESH_FAILED;
+use mesh30k_tests::cli::{CommandOutput, MESH_FAILED};
 use mesh30k_tests::member::Member;
-use mesh30k_tests::native::{exits, joined, ok, read, started, write};
+use mesh30k_tests::native::{exits, joined, ok, read, start, started, write};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::Mount;
 use serde_json::Value;
@@ -24,6 +26,7 @@ print('score', score, sep='\\n')
 const FIX: &str = "sed -i 's/(seed % 10)/(seed % 10 or ten)/; 1a from limits import ten' fit.py
     echo 'ten = 10' >limits.py";
 const SECRET: &str = "correct-horse-battery";
+const SWEEP_TIMEOUT: Duration = Duration::from_secs(1_200);
 
 #[test]
 fn fixed_rows_run_again_and_the_record_outlives_the_node() {
@@ -68,7 +71,8 @@ fn sweep_day(user: &Member, rows: u32) {
         "KEY={SECRET} mesh30k run --name sweep --project --each rows.csv --out results --env KEY \
          --env INDEX=https://ana:{SECRET}@example.org -- python3 -B fit.py {{seed}} {{rate}}"
     );
-    exits(user, 1, &run, &["add --current"]);
+    let first = slowly(user, 1, &run);
+    assert!(first.stderr.contains("--current"), "{}", first.stderr);
     let (id, before) = parts_of(user, "sweep");
     let is_broken = |part: u32| part % 10 == 9;
     assert!(
@@ -81,7 +85,7 @@ fn sweep_day(user: &Member, rows: u32) {
 
     // The command may be typed in any directory.
     let retry = "mesh30k task retry sweep --failed --current --send project/limits.py";
-    ok(user, &format!("{FIX}; cd ..; KEY={SECRET} {retry}"));
+    slowly(user, 0, &format!("{FIX}; cd ..; KEY={SECRET} {retry}"));
     let new_stamps = stamps();
     assert!(old_stamps.split(' ').all(|it| new_stamps.contains(it)));
     assert_eq!(new_stamps.split(' ').count(), rows as usize);
@@ -109,9 +113,10 @@ fn sweep_day(user: &Member, rows: u32) {
 }
 
 fn table_equals_that_of_a_local_run(user: &Member) {
-    ok(
+    slowly(
         user,
-        r#"mesh30k task result sweep --table >../all.csv
+        0,
+        r#"set -e; mesh30k task result sweep --table >../all.csv
         mkdir ../local; cp *.py ../local; tail -n +2 rows.csv | while IFS=, read seed rate; do
           echo "$seed,$rate,$(cd ../local; python3 fit.py $seed $rate </dev/null | tail -n 1)"
         done >../local.csv
@@ -270,6 +275,13 @@ fn new_code_survives_a_restart(user: &mut Member) {
         .map(|row| row.revision);
     assert_eq!(Vec::from_iter(revisions), [1, 2]);
     assert_eq!(ok(user, &format!("cd ../cached; {run}")), "new new");
+}
+
+/// Runs a script that starts a program for each row.
+fn slowly(user: &Member, code: i32, script: &str) -> CommandOutput {
+    let output = start(user, "script", script).ended_within(SWEEP_TIMEOUT);
+    assert_eq!(output.code, Some(code), "{script}: {}", output.stderr);
+    output
 }
 
 fn parts_of(user: &Member, name: &str) -> (Hash, Vec<PartRow>) {

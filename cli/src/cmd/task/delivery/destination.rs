@@ -289,8 +289,8 @@ impl Destination {
         self.dirs.values()
     }
 
-    /// Returns the directory that gets the task's record: that of `--out`, unless it is a project that
-    /// has taken no result, or else the task's own.
+    /// Returns the directory that gets the task's record: that of `--out`, unless it is a project
+    /// that has taken no result, or else the task's own.
     pub(super) fn record_dir(&mut self) -> Option<&mut OutputDir> {
         let is_project = self.out.as_ref().is_some_and(|it| it.projects.is_project());
         let mut dirs = self.dirs.iter_mut();

@@ -55,9 +55,9 @@ const RULES: Rules = Rules {
 };
 /// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes
 /// them for results.
-pub(in crate::cmd::task) const FAILED_DIR: &str = ".failed";
+pub(super) const FAILED_DIR: &str = ".failed";
 /// Holds the incomplete files of stopped parts. It is hidden for the same reason as [`FAILED_DIR`].
-pub(in crate::cmd::task) const STOPPED_DIR: &str = ".stopped";
+pub(super) const STOPPED_DIR: &str = ".stopped";
 /// Holds the files that results have replaced, by the part that wrote them.
 const REPLACED_DIR: &str = ".replaced";
 

@@ -11,13 +11,11 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::Result;
 use mesh30k_client::manifest::RECORDS_DIR;
 use mesh30k_platform::files::confined::{ConfinedDir, Rules};
-use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
 use super::Record;
@@ -81,10 +79,17 @@ impl Record {
             serde_json::to_writer(&mut lines, &line)?;
             lines.push(b'\n');
         }
-        Ok(append(&dir.join(RECORDS_DIR).join(SAVED_FILE), &lines)?)
+
+        // A cloned repository may have a link in the log's place, which `root` refuses.
+        let log = Path::new(RECORDS_DIR).join(SAVED_FILE);
+        match root.file(&log) {
+            Err(error) if !error.is_not_found() => Err(error.into()),
+            _ => Ok(append(&dir.join(log), &lines)?),
+        }
     }
 
-    /// Takes the revisions whose changes or packages the node has evicted from the record at `path`.
+    /// Takes the revisions whose changes or packages the node has evicted from the record at
+    /// `path`.
     fn restore_evicted(&mut self, root: &ConfinedDir, path: &Path) {
         if !self.revisions.iter().any(|it| it.is_incomplete) {
             return;
@@ -113,7 +118,6 @@ fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     File::options()
         .append(true)
         .create(true)
-        .custom_flags(OFlags::NOFOLLOW.bits().cast_signed())
         .open(path)?
         .write_all(lines)
 }
@@ -127,19 +131,34 @@ mod tests {
 
     use super::*;
 
+    fn record(revision: Revision) -> Record {
+        Record {
+            task: Hash::ZERO,
+            name: None,
+            state: TaskState::Done,
+            secrets: Vec::new(),
+            revisions: vec![revision],
+            rows: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn log_is_not_written_through_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let victim = dir.path().join("victim");
+        let log = dir.path().join(RECORDS_DIR).join(SAVED_FILE);
+        fs::create_dir(log.parent().unwrap()).unwrap();
+        std::os::unix::fs::symlink(&victim, log).unwrap();
+
+        let saved = record(Revision::default()).save(dir.path(), &[("a".to_owned(), 0)]);
+        assert!(saved.is_err() && !victim.exists());
+    }
+
     #[test]
     fn eviction_on_the_node_does_not_empty_a_saved_record() {
         let dir = tempfile::tempdir().unwrap();
         let save = |revision: Revision| {
-            let record = Record {
-                task: Hash::ZERO,
-                name: None,
-                state: TaskState::Done,
-                secrets: Vec::new(),
-                revisions: vec![revision],
-                rows: Vec::new(),
-            };
-            record.save(dir.path(), &[]).unwrap();
+            record(revision).save(dir.path(), &[]).unwrap();
             let own = dir.path().join(RECORDS_DIR).join(Hash::ZERO.short());
             [RECORD_FILE, "a.patch"].map(|name| fs::read_to_string(own.join(name)).unwrap())
         };

@@ -13,14 +13,15 @@ use super::changes::Comparison;
 use super::commit;
 use super::redaction::SecretValues;
 use super::sent_files::SentFiles;
-use crate::cmd::task::input::tree::Root;
 
 /// What a command has sent, and how it was typed.
 pub(in crate::cmd::task) struct Sending<'a> {
     /// The arguments of `mesh30k`.
     pub(in crate::cmd::task) arguments: Vec<String>,
     pub(in crate::cmd::task) created_dir: Option<&'a Path>,
-    pub(in crate::cmd::task) root: &'a Root,
+    /// The canonical current directory.
+    pub(in crate::cmd::task) current: PathBuf,
+    pub(in crate::cmd::task) is_project: bool,
     pub(in crate::cmd::task) files: SentFiles,
     /// The canonical paths that the user has named for sending.
     pub(in crate::cmd::task) named: &'a [PathBuf],
@@ -37,7 +38,7 @@ impl Sending<'_> {
             secret_arguments.extend(secrets.positions(part.args.iter()));
         }
 
-        let current = self.root.current();
+        let current = self.current;
         let top = repository_top(&current);
         let is_from_repository =
             self.files.0.keys().any(|path| path.starts_with(&top)) && is_repository(&top);
@@ -46,7 +47,7 @@ impl Sending<'_> {
         let commit = head.filter(|_| trees.is_some());
 
         let mut sent_dirs = self.named.to_vec();
-        sent_dirs.extend(self.root.is_project.then(|| top.clone()));
+        sent_dirs.extend(self.is_project.then(|| top.clone()));
         let mut comparison = Comparison::new(&top, self.files, &secrets);
         for tree in trees.iter().flatten() {
             comparison.add_committed(tree, &sent_dirs);

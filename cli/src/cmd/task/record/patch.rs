@@ -73,7 +73,8 @@ pub(super) fn creation(
     ))
 }
 
-/// Returns the patch that deletes a file. It has the binary form, which does not repeat the content.
+/// Returns the patch that deletes a file. It has the binary form, which does not repeat the
+/// content.
 pub(super) fn deletion(path: &str, old: &Committed) -> io::Result<String> {
     let body = binary_body(&old.object, &"0".repeat(old.object.len()), b"")?;
     let mode = old.mode.octal();

@@ -87,7 +87,8 @@ impl Current {
         self.current
     }
 
-    /// Stores the new code in the node, and adds it to `request`. Returns what the job does not get.
+    /// Stores the new code in the node, and adds it to `request`. Returns what the job does not
+    /// get.
     pub(super) fn add_to(
         &self,
         request: &mut RetryRequest,
@@ -259,8 +260,8 @@ fn parse(arguments: &[String]) -> Result<Request> {
     }
 }
 
-/// Finds the new inputs of the parts that have not succeeded. A part is recognised by its row or its
-/// file, and not by its position. In a group, all parts may share one.
+/// Finds the new inputs of the parts that have not succeeded. A part is recognised by its row or
+/// its file, and not by its position. In a group, all parts may share one.
 fn new_inputs(
     rows: &[PartRow],
     parts: Vec<PartSpec>,
