@@ -4,7 +4,7 @@
 use mesh30k_ledger::types::Hash;
 use mesh30k_tests::cli::MESH_FAILED;
 use mesh30k_tests::member::Member;
-use mesh30k_tests::native::{Lab, exits, ok, path, read};
+use mesh30k_tests::native::{Lab, exits, ok, read};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
@@ -87,7 +87,7 @@ pub(super) fn native_jobs_need_two_thirds_of_all_members(lab: &Lab) {
     install(["echo done; echo 17 >out/value", right, right]);
     assert_eq!(ok(ana, run), "done");
     assert_eq!(read(ana, "measured/value"), "42\n");
-    assert_eq!(path(ana, "measured").read_dir().unwrap().count(), 1);
+    assert_eq!(ok(ana, "LC_ALL=C ls -A measured"), ".mesh30k-records value");
     let id = open_conflicts(ana, 2).remove(1);
     let shown = ok(ana, &format!("mesh30k mesh conflict show {id}"));
     assert!(shown.contains(r#"in the file "out/value""#), "{shown}");
