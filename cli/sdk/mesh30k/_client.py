@@ -7,6 +7,7 @@ import io
 import json
 import logging
 import os
+import socket
 import sys
 import threading
 import time
@@ -24,6 +25,7 @@ Json = dict[str, Any]
 OUTAGE_SECONDS_MAX = 600
 RETRY_SECONDS = 0.5
 RESPONSE_SECONDS_MAX = 3_600
+TUNNEL_PROTOCOL = "mesh30k-tunnel"
 HOW_TO_GET_ACCESS = "to run jobs on another user's node, ask its owner to run `mesh30k node token add NAME --jobs`"
 PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
@@ -61,6 +63,27 @@ class Client:
 
     def download(self, path: str, target: IO[bytes]) -> None:
         self._request(path, None, "application/json", target)
+
+    def open_tunnel(self, path: str, target: object) -> socket.socket:
+        """Makes one attempt to upgrade a connection. Raises Outage if a later one may succeed."""
+        with self._connect() as (connection, token):
+            headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+            upgrade = {"Connection": "upgrade", "Upgrade": TUNNEL_PROTOCOL}
+            connection.request("POST", path, json.dumps(target).encode(), {**headers, **upgrade})
+            # A buffer would take the tunnel's first frame.
+            response: Any = http.client.HTTPResponse(connection.sock)
+            response.fp.close()
+            response.fp = connection.sock.makefile("rb", 0)
+            with closing(response):
+                response.begin()
+                if response.status == http.HTTPStatus.SWITCHING_PROTOCOLS:
+                    tunnel: socket.socket = connection.sock.dup()
+                    return tunnel
+                response.fp = io.BufferedReader(response.fp)
+                problem = json.load(response)
+        if problem.get("failure_code") == "absent":
+            raise Busy(problem["detail"])
+        raise refusal(path, response.status, problem)
 
     def resolve_hosts(self, hosts: Sequence[str | int], option: str) -> list[int]:
         """Returns the node ids of `hosts`. An empty list means every member of a private mesh."""

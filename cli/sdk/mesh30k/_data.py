@@ -64,12 +64,21 @@ def flatten(value: Any) -> Any:
         return (kind.__name__, *map(flatten, ARGUMENTS[kind](value)))
     numpy = sys.modules.get("numpy")
     if numpy and (kind is numpy.ndarray or isinstance(value, numpy.generic)) and not value.dtype.hasobject:
+        if kind is numpy.ndarray and value.nbytes:
+            return flatten_array(numpy, value)
         content = io.BytesIO()
         numpy.save(content, value, allow_pickle=False)
         return ("numpy", content.getvalue(), kind is numpy.ndarray)
     if isinstance(value, BaseException):
         return flatten_exception(value)
     return ("record", kind.__module__, kind.__qualname__, flatten(record_state(value)))
+
+
+def flatten_array(numpy: Any, array: Any) -> Any:
+    """Pickle's protocol 5 writes the array's own memory, and loads it as a `bytearray`, so nothing copies it."""
+    order = "F" if array.flags.f_contiguous and not array.flags.c_contiguous else "C"
+    layout = (numpy.lib.format.dtype_to_descr(array.dtype), array.shape, order)
+    return ("array", flatten(layout), pickle.PickleBuffer(array.ravel(order).view("B")))
 
 
 def record_state(value: Any) -> object:
@@ -110,6 +119,8 @@ def rebuild(flat: Any, own_modules: Container[str], seen: set[int] | None = None
         raise NotData("a malformed value")
     seen.add(id(flat))
     tag = flat[0]
+    if tag == "array" and len(flat) == 3:
+        return rebuild_array(flat[2], *rebuild(flat[1], own_modules, seen))
     fields = [rebuild(field, own_modules, seen) for field in flat[1:]]
     if tag in ARGUMENT_TYPES and list(map(type, fields)) != ARGUMENT_TYPES[tag]:
         raise NotData(f"a malformed {tag}")
@@ -126,6 +137,16 @@ def rebuild(flat: Any, own_modules: Container[str], seen: set[int] | None = None
     if tag == "record":
         return rebuild_record(own_modules, *fields)
     raise NotData(repr(tag))
+
+
+def rebuild_array(memory: object, description: Any, shape: tuple[int, ...], order: str) -> Any:
+    if not isinstance(memory, (bytes, bytearray)):
+        raise NotData("a malformed array")
+    dtype = importlib.import_module("numpy.lib.format").descr_to_dtype(description)
+    if dtype.hasobject:
+        raise NotData("an array of objects")
+    writable = bytearray(memory) if isinstance(memory, bytes) else memory
+    return sys.modules["numpy"].frombuffer(writable, dtype).reshape(shape, order=order)
 
 
 def rebuild_record(own_modules: Container[str], module: str, name: str, state: Any) -> object:

@@ -32,6 +32,7 @@ QUIET_SECONDS = 0.05
 LINGER_SECONDS_MAX = 1.0
 # This is also the longest delay before a cancellation reaches the node.
 POLL_MS = 1_000
+UNFINISHED_AT_EXIT = "mesh30k cancels the unfinished calls, because the program ends; shutdown() waits for them"
 
 
 class Repeat(Exception):
@@ -73,6 +74,8 @@ class Part:
     spec: Json
     read: Callable[[Output], object]
     future: PendingFuture
+    #: Returns the part's stdin, if `spec` lacks that.
+    stdin: Callable[[], bytes] | None = None
 
 
 @dataclass(eq=False)
@@ -121,15 +124,13 @@ class Dispatcher:
 
     def submit(self, label: str, program: Json, spec: Json, read: Callable[[Output], object]) -> Future[Any]:
         """Queues a `PartSpec` of a `NativeProgram`. The future gets what `read` returns or raises."""
-        return self._accept(label, program, Part(spec, read, PendingFuture()))
-
-    def _accept(self, label: str, program: Json, part: Part) -> Future[Any]:
+        part = Part(spec, read, PendingFuture())
         with self._changed:
             self.check_open()
-            self._enqueue(label, program, part)
+            self.enqueue(label, program, part)
         return part.future
 
-    def _enqueue(self, label: str, program: Json, part: Part) -> None:
+    def enqueue(self, label: str, program: Json, part: Part) -> None:
         """Also works during a shutdown, so that an accepted job can continue in another part."""
         with self._changed:
             if self._state is State.CANCELLED:
@@ -153,13 +154,9 @@ class Dispatcher:
             part.future.complete(read)
         except Repeat as repeat:
             try:
-                self._enqueue(batch.label, repeat.amend(batch.program), part)
+                self.enqueue(batch.label, repeat.amend(batch.program), part)
             except Exception as error:
                 part.future.fail(error)
-
-    def _pack(self, batch: Batch) -> list[Part]:
-        """Returns the parts that the node gets for the jobs of a batch. A subclass may combine jobs."""
-        return list(batch.parts.values())
 
     def shutdown(self, *, wait: bool, cancel: bool) -> None:
         with self._changed:
@@ -182,14 +179,13 @@ class Dispatcher:
         with self._changed:
             futures = [part.future for batch in (*self._queued, *self._submitted) for part in batch.parts.values()]
         if not all(future.done() for future in futures):
-            log.warning("mesh30k cancels the unfinished calls, because the program ends; shutdown() waits for them")
+            log.warning(UNFINISHED_AT_EXIT)
         self.abort()
 
     def _collect(self) -> None:
         with self._changed:
             while self._queued or self._submitted:
                 has_room = len(self._submitted) < TASKS_MAX and sum(self._submitted.values()) < SUBMITTED_PARTS_MAX
-                # A batch that is not packed yet counts with all its jobs, so it reserves every part that it may use.
                 free_parts = self._parts_max - sum(len(batch.parts) for batch in self._submitted)
                 if not self._queued or not has_room or free_parts <= 0:
                     self._changed.wait()
@@ -202,41 +198,35 @@ class Dispatcher:
             self._changed.notify_all()
 
     def _start(self, batch: Batch, free_parts: int) -> None:
-        batch.parts = dict(enumerate(part for part in batch.parts.values() if not part.future.cancelled()))
-        if not batch.parts:
+        """Submits as many jobs as may run. The others become the next batch."""
+        parts = [part for part in batch.parts.values() if not part.future.cancelled()]
+        if not parts:
             return
+        if rest := parts[free_parts:]:
+            self._queued.insert(0, Batch(batch.label, batch.program, dict(enumerate(rest)), created_at=batch.created_at))
+        batch.parts = dict(enumerate(parts[:free_parts]))
         self._submitted[batch] = len(batch.parts)
         try:
-            threading.Thread(target=self._run, args=(batch, free_parts), name="mesh30k-follow", daemon=True).start()
+            threading.Thread(target=self._run, args=(batch,), name="mesh30k-follow", daemon=True).start()
         except RuntimeError as error:
             del self._submitted[batch]
             for part in batch.parts.values():
                 part.future.fail(error)
 
-    def _trim(self, batch: Batch, parts: list[Part], free_parts: int) -> None:
-        """Gives `batch` as many of `parts` as may run. The others become the next batch."""
-        with self._changed:
-            batch.parts = dict(enumerate(parts[:free_parts]))
-            self._submitted[batch] = len(batch.parts)
-            if rest := parts[free_parts:]:
-                self._queued.insert(0, Batch(batch.label, batch.program, dict(enumerate(rest)), created_at=batch.created_at))
-            self._changed.notify_all()
-
-    def _run(self, batch: Batch, free_parts: int) -> None:
+    def _run(self, batch: Batch) -> None:
         try:
-            self._trim(batch, self._pack(batch), free_parts)
             self._client.post("/v1/tasks", {
                 "id": batch.id,
                 "label": batch.label,
                 "program": {"native": batch.program},
-                "parts": [part.spec for part in batch.parts.values()],
+                "parts": [self._spec(part) for part in batch.parts.values()],
                 "options": {"hosts": self._hosts, "secrets": self._secrets},
             })
             try:
                 self._follow(batch)
             finally:
                 if batch.parts:
-                    self._cancel(batch)
+                    cancel(self._client, batch.id)
         except Exception as error:
             for part in batch.parts.values():
                 part.future.fail(error)
@@ -244,6 +234,9 @@ class Dispatcher:
             with self._changed:
                 del self._submitted[batch]
                 self._changed.notify_all()
+
+    def _spec(self, part: Part) -> Json:
+        return part.spec if part.stdin is None else {**part.spec, "stdin": self._client.upload(part.stdin())}
 
     def _follow(self, batch: Batch) -> None:
         """Delivers results for as long as somebody waits for one."""
@@ -257,7 +250,7 @@ class Dispatcher:
                 continue
             status = self._client.get(task)
             if status["state"] in ("queued", "running"):
-                self._report_wait(status["reason"])
+                self.report_wait(status["reason"])
                 continue
             # A part may have ended since the last poll, and a retry or a crash of the node may have shifted the list.
             ending = status["failure"] or {"code": None, "detail": f"the task is {status['state']}"}
@@ -277,7 +270,7 @@ class Dispatcher:
                 del batch.parts[index]
                 self._changed.notify_all()
         if evictable:
-            self._acknowledge(batch, evictable)
+            acknowledge(self._client, batch.id, evictable)
 
     def _deliver(self, batch: Batch, row: Json, failure: Json) -> bool:
         """Sets the outcome of a part. Returns whether the node may now evict its output."""
@@ -303,20 +296,22 @@ class Dispatcher:
             self._complete(batch, part, lambda: part.read(Output(archive, row["result"]["exit"], origin, batch.id)))
         return True
 
-    def _acknowledge(self, batch: Batch, indexes: list[int]) -> None:
-        """A failure only costs disk space, so it must not fail the other jobs."""
-        try:
-            self._client.post(f"/v1/tasks/{batch.id}/acknowledge", {"parts": indexes})
-        except (Refused, Outage) as error:
-            log.warning("mesh30k cannot acknowledge the results of task %s: %s", batch.id[:8], error)
-
-    def _report_wait(self, waiting_for: str | None) -> None:
+    def report_wait(self, waiting_for: str | None) -> None:
         if waiting_for is not None and waiting_for not in self._reported_waits:
             self._reported_waits.append(waiting_for)
             log.warning("mesh30k: %s", waiting_for)
 
-    def _cancel(self, batch: Batch) -> None:
-        try:
-            self._client.post(f"/v1/tasks/{batch.id}/cancel", None)
-        except (Refused, Outage) as error:
-            log.warning("mesh30k cannot cancel a task: %s. Run `mesh30k task cancel %s`.", error, batch.id[:8])
+
+def acknowledge(client: Client, task: str, parts: list[int]) -> None:
+    """A failure only costs disk space, so it must not fail the other jobs."""
+    try:
+        client.post(f"/v1/tasks/{task}/acknowledge", {"parts": parts})
+    except (Refused, Outage) as error:
+        log.warning("mesh30k cannot acknowledge the results of task %s: %s", task[:8], error)
+
+
+def cancel(client: Client, task: str) -> None:
+    try:
+        client.post(f"/v1/tasks/{task}/cancel", None)
+    except (Refused, Outage) as error:
+        log.warning("mesh30k cannot cancel a task: %s. Run `mesh30k task cancel %s`.", error, task[:8])

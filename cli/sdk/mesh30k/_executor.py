@@ -1,4 +1,4 @@
-# A `concurrent.futures.Executor` that runs each call as a native job.
+# A `concurrent.futures.Executor` that runs calls in native jobs.
 
 from __future__ import annotations
 
@@ -21,21 +21,36 @@ from typing import Any, TypeVar
 from ._bundle import Bundle
 from ._client import PYTHON_VERSION, Client, Json, log
 from ._data import NotData, ScalarUnpickler, rebuild
-from ._dispatcher import PendingFuture, Repeat
+from ._dispatcher import Dispatcher, PendingFuture, Repeat
 from ._environment import Source, editable_packages, own_packages, prepare_environment
+from ._exit import await_at_exit
 from ._globals import Fingerprints, Globals
 from ._inputs import Inputs, widen
 from ._main import is_imported_by_host
+from ._messages import Ending
 from ._mounts import Uploader, working_dir
-from ._output import HostMismatch, JobFailed, Output, RepeatedNumbers, Section, UnsafeResult, for_terminal, print_section
+from ._output import (
+    HostMismatch,
+    JobFailed,
+    Output,
+    RepeatedNumbers,
+    Section,
+    UnsafeResult,
+    for_terminal,
+    print_section,
+    time_limit,
+)
 from ._pickling import pickle_call
+from ._pool import Call, WorkerPool
+from ._reply import Reply
 from ._script import Script, current_script
-from ._sharing import CALL_BYTES_MAX, Record, SharingDispatcher
 from ._state import is_below
 from ._view import SEED_ADVICE, View, explain, inherited_variables, locale_variables
 from ._worker import OUTCOME_FILE, WORKER_DIR
 
 T = TypeVar("T")
+# Its arguments are the name of a call, and a function that loads the outcome.
+ReadOutcome = Callable[[str, Callable[[], Json]], object]
 
 BYTES_PER_UNIT = {"B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 SECONDS_PER_UNIT = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
@@ -63,7 +78,7 @@ class RemoteTraceback(Exception):
 
 
 class Executor(concurrent.futures.Executor):
-    """Runs functions on the machines of a mesh, in confined processes. Short calls may share a process.
+    """Runs functions on the machines of a mesh, in confined processes, each of which runs one call after another.
 
     Under an `if __name__ == "__main__":` guard, each process first imports the main script, as with "spawn".
 
@@ -89,8 +104,8 @@ class Executor(concurrent.futures.Executor):
         secrets: Environment variables that the node never shows, and deletes when the calls have ended.
         allow_network: Lets calls use the network, on hosts that allow it.
         trust_hosts: Allows results of any type. This unpickles them, so **the hosts can run code on this machine**.
-        share_interpreters: Lets short calls that are submitted together run in one process, unless `allow_network` is
-            set. A call that turns out to be long, or that ends the process, starts again in a process of its own.
+        share_interpreters: Keeps processes alive for further calls, in a private mesh and without `allow_network`.
+            A call whose process ends may start again, in a process of its own.
         strict: Raises `HostMismatch` if a call did not run as it would on this machine. Otherwise, that is a warning.
     """
 
@@ -121,6 +136,7 @@ class Executor(concurrent.futures.Executor):
     ) -> None:
         # A script may create its executor above the guard.
         self._is_inert = is_imported_by_host()
+        self._pool: WorkerPool | None = None
         if self._is_inert:
             return
         try:
@@ -154,13 +170,15 @@ class Executor(concurrent.futures.Executor):
         self._is_sequential = max_workers == 1
         # Whoever names other packages expects other versions.
         self._checks_versions = environment is None or (environment != "none" and environment == own_packages())
-        # A shared call may start twice. With a network, that could repeat an effect outside its sandbox.
-        self._shares_interpreters = share_interpreters and not allow_network
         self._client = Client()
         host_ids = self._client.resolve_hosts(hosts, "hosts=")
-        self._dispatcher = SharingDispatcher(
-            self._client, host_ids, DECLINED_HINT, dict(secrets or {}), max_workers, shared_calls_max=max_tasks_per_child
-        )
+        self._dispatcher = Dispatcher(self._client, host_ids, DECLINED_HINT, dict(secrets or {}), max_workers)
+        # A worker's call may start twice. With a network, that could repeat an effect outside its sandbox.
+        # A host looks for a worker's socket in the TMPDIR that it has set itself.
+        may_share = share_interpreters and not allow_network and max_tasks_per_child != 1
+        if may_share and "TMPDIR" not in {*(env or ()), *(secrets or ())} and self._client.get("/v1/status")["kind"] == "private":
+            options = {"hosts": host_ids, "secrets": dict(secrets or {})}
+            self._pool = WorkerPool(self._client, self._dispatcher, options, max_workers, max_tasks_per_child)
         self._uploader = Uploader(self._client)
         self._inputs = Inputs(self._uploader, mounts, strict)
         self._globals = Globals(self._uploader, partial(self._refuse, "a call"), has_gpus=bool(gpus or gpu_memory))
@@ -195,7 +213,7 @@ class Executor(concurrent.futures.Executor):
             self._bundle.add_imported_modules()
             call: object = (initializer, tuple(initargs), {})
             pickled, self._initializer_globals = pickle_call(call, self._bundle, script, None, shares_globals=True)
-            self._initializer = [self._uploader.mount(f"/{WORKER_DIR}", {"initializer": pickled})]
+            self._initializer = [self._uploader.mount(f"/{WORKER_DIR}", {"initializer": b"".join(pickled)})]
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
         """Copies the call and queues it. Its future can be cancelled until it has an outcome."""
@@ -215,12 +233,13 @@ class Executor(concurrent.futures.Executor):
             return future
 
         name = getattr(fn, "__name__", type(fn).__name__)
-        label = f"python {name}"
         read_outcome = partial(self._read_outcome, program, expected)
         read = partial(self._read, read_outcome)
-        if self._shares_interpreters and len(call) <= CALL_BYTES_MAX:
-            return self._dispatcher.submit_call(label, amended, name, call, read, partial(self._read_shared, read_outcome))
-        return self._dispatcher.submit(label, amended, {"name": name, "stdin": self._client.upload(call)}, read)
+        if self._pool is None:
+            spec = {"name": name, "stdin": self._client.upload(b"".join(call))}
+            return await_at_exit(self._dispatcher.submit(f"python {name}", amended, spec, read))
+        read_reply = partial(self._read_reply, read_outcome)
+        return await_at_exit(self._pool.submit(Call(name, amended, self._pool.blobs.payload(call), read, read_reply)))
 
     def map(
         self,
@@ -248,8 +267,13 @@ class Executor(concurrent.futures.Executor):
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
         """Accepts no more calls. `cancel_futures` also stops the calls that have started."""
-        if not self._is_inert:
-            self._dispatcher.shutdown(wait=wait, cancel=cancel_futures)
+        if self._is_inert:
+            return
+        self._dispatcher.shutdown(wait=False, cancel=cancel_futures)
+        # The pool may still pass calls on to the dispatcher.
+        if self._pool is not None:
+            self._pool.shutdown(wait=wait, cancel=cancel_futures)
+        self._dispatcher.shutdown(wait=wait, cancel=cancel_futures)
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -295,24 +319,26 @@ class Executor(concurrent.futures.Executor):
             ],
         }
 
-    def _read(self, read_outcome: Callable[[str, Section], object], output: Output) -> object:
+    def _read(self, read_outcome: ReadOutcome, output: Output) -> object:
         print_streams(output.stdout, output.stderr)
         if failure := output.failure("memory=", "time="):
             raise failure
         if OUTCOME_FILE not in output.files:
             raise JobFailed(f"{output.origin} exited before the function returned")
-        return read_outcome(output.origin, output.files[OUTCOME_FILE])
+        return read_outcome(output.origin, ScalarUnpickler(io.BytesIO(output.files[OUTCOME_FILE].read())).load)
 
-    def _read_shared(self, read_outcome: Callable[[str, Section], object], origin: str, record: Record) -> object:
-        print_streams(record.stdout, record.stderr)
-        return read_outcome(origin, record.outcome)
+    def _read_reply(self, read_outcome: ReadOutcome, origin: str, reply: Reply) -> object:
+        print_streams(reply.stdout, reply.stderr)
+        if reply.header.ending == Ending.TIMED_OUT:
+            raise time_limit(origin, "time=")
+        return read_outcome(origin, reply.outcome)
 
-    def _read_outcome(self, program: Json, expected: Fingerprints, origin: str, section: Section) -> object:
+    def _read_outcome(self, program: Json, expected: Fingerprints, origin: str, load: Callable[[], Json]) -> object:
         """`program` lacks the values of globals, and `expected` has their fingerprints."""
         self._inputs.expire()
         remote_traceback = None
         try:
-            outcome = ScalarUnpickler(io.BytesIO(section.read())).load()
+            outcome = load()
             if "traceback" in outcome:
                 remote_traceback = RemoteTraceback(for_terminal(f"in {origin}\n{outcome['traceback']}".rstrip()))
             is_alike = self._compare(origin, outcome, remote_traceback)

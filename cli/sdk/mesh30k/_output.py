@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import io
 import re
+import signal
 from collections.abc import Iterator
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
@@ -113,6 +114,15 @@ class Output:
         """Whether the part's task was cancelled while it ran. Its files may then be incomplete."""
         return "stopped" in self._ending
 
+    @property
+    def was_interrupted(self) -> bool:
+        """Whether something other than the program itself may have ended it."""
+        return self.was_stopped or self._ending.get("signal") in (signal.SIGINT, signal.SIGKILL, signal.SIGTERM)
+
+    @property
+    def was_out_of_memory(self) -> bool:
+        return "out_of_memory" in self._ending
+
     def failure(self, memory_option: str, time_option: str, file_advice: str = "name it in mounts=") -> JobFailed | None:
         """Returns why the process failed, if it did. The options are those that raise the limits."""
         [(kind, value)] = self._ending.items()
@@ -124,7 +134,7 @@ class Output:
         if kind == "not_sent":
             return HostMismatch(for_terminal(f"{self.origin} has read {value}, which was not sent; {file_advice}"))
         if kind == "time_limit":
-            return TimeLimit(f"{self.origin} reached its time limit; raise {time_option}")
+            return time_limit(self.origin, time_option)
         templates = {
             "code": "exited with code {}",
             "signal": "was killed by signal {}",
@@ -137,6 +147,10 @@ class Output:
         }
         stderr = self.stderr.tail(STDERR_TAIL_BYTES).read().decode(errors="replace")
         return JobFailed(for_terminal(f"{self.origin} {templates[kind].format(value)}\n{stderr}".rstrip()))
+
+
+def time_limit(origin: str, option: str) -> TimeLimit:
+    return TimeLimit(f"{origin} reached its time limit; raise {option}")
 
 
 def check_path(path: str) -> str:

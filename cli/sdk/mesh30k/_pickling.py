@@ -22,6 +22,7 @@ from typing import Any
 
 from ._bundle import Bundle
 from ._main import HOST_MODULE
+from ._messages import Chunks
 from ._output import HostMismatch
 from ._script import Script
 from ._state import (
@@ -42,9 +43,10 @@ CACHE_WRAPPER = type(functools.cache(int))
 
 def pickle_call(
     call: object, bundle: Bundle, script: Script | None, number: int | None, *, shares_globals: bool
-) -> tuple[bytes, dict[Global, tuple[int, int]]]:
+) -> tuple[Chunks, dict[Global, tuple[int, int]]]:
     """Returns the pickle, and the fingerprints in it. `number` selects the call's random numbers (_draws.py).
 
+    The pickle's chunks share the memory of large arguments, so the caller must copy them.
     A function that is pickled by value has a copy of its globals. With `shares_globals`, a process keeps that copy.
     Raises HostMismatch if the call cannot work on another machine.
     """
@@ -61,9 +63,9 @@ def pickle_call(
 
 def dump_call(
     call: object, bundle: Bundle, script: Script | None, number: int | None, shares_globals: bool
-) -> tuple[bytes, dict[Global, tuple[int, int]]]:
+) -> tuple[Chunks, dict[Global, tuple[int, int]]]:
     reach = Reach(bundle, call, script, shares_globals)
-    content = io.BytesIO()
+    content = Chunks()
     pickler = pickler_class(bool(script and script.unpicklable))(content)
     pickler.reduce = reach.reduce
     pickler.refer = reach.refer
@@ -75,11 +77,12 @@ def dump_call(
         reach.complete()
         # One pickler writes them all, so the host gets the very objects that are in the call.
         pickler.dump((reach.fingerprints, reach.versions, reach.shared, reach.generators, number))
-        return content.getvalue(), reach.fingerprints
+        return Chunks(content), reach.fingerprints
     finally:
         # It is part of reference cycles, and would keep the arguments alive until the next garbage collection.
         vars(reach).clear()
         pickler.clear_memo()
+        content.clear()
 
 
 def unpicklable_globals(script: Script) -> set[str]:

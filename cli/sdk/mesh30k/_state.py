@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
 import os
 import pickle
@@ -43,6 +44,7 @@ def is_below(path: str, directory: str) -> bool:
     return f"{path}/".startswith(f"{directory.rstrip('/')}/")
 
 
+@functools.lru_cache(maxsize=1 << 12)
 def is_own_file(file: str) -> bool:
     """Returns whether this is the user's code, as opposed to Python, an installed package or this SDK."""
     libraries = ("/site-packages/", "/dist-packages/", "/cloudpickle/")

@@ -1,7 +1,7 @@
-# The program that runs calls on a host. It reads them from stdin.
+# The program that runs calls on a host.
 #
-# A single call keeps stdout and stderr, and its outcome goes to a file. Calls that share the interpreter (see
-# _sharing.py) each get a record on stdout instead, because a part that is killed at a limit returns no files.
+# A worker takes many calls through a tunnel (_serving.py). A call that runs alone comes on stdin instead. It keeps stdout
+# and stderr, and its outcome goes to a file.
 
 from __future__ import annotations
 
@@ -9,12 +9,8 @@ import importlib
 import io
 import os
 import pickle
-import select
-import signal
 import stat
-import struct
 import sys
-import time
 import traceback
 import zlib
 from collections.abc import Callable
@@ -24,6 +20,7 @@ from typing import IO, Any, NamedTuple
 from . import _main
 from ._data import NotData, flatten
 from ._draws import Draws, digest
+from ._messages import REPLY_FILE
 from ._state import Global, default_generators, is_below, lookup, matches, shorten, summarize_generators
 from ._trace import Trace, call
 
@@ -33,27 +30,14 @@ OUTCOME_FILE = "mesh30k-outcome"
 GLOBALS_FILE = "globals"
 # The directory of the zip file that stands for the caller's `/`.
 MODULES_DIR = "modules"
-# The argument of a part whose stdin is a sequence of calls, each pickled a second time.
-SHARED = "shared"
-# A record starts with the sizes of a call's stdout, stderr and outcome, which follow it.
-RECORD_HEADER = struct.Struct("<QQQ")
-# The last record of a worker that has not started the next call.
-END_RECORD = RECORD_HEADER.pack(0, 0, 0)
-# A worker starts no further call after this time or this much output, so that results arrive and the rest can spread.
-# After a slower start, it works for as long as that took.
-SHARED_SECONDS_MAX = 2.0
-SHARED_BYTES_MAX = 16 << 20
-# What the interpreter tells its watchdog, and for how many seconds it may then be silent. Loading imports packages.
-LOADING = b"l"
-CALLING = b"c"
-PROGRESS = b"p"
-SECONDS_MAX = {LOADING: 60.0, CALLING: 1.0}
+# The first argument of a worker, whose stdin is its secret. The second is each call's time limit in milliseconds.
+SERVE = "serve"
 
 Report = list[tuple[str, str, Any]]
 
 
 def main() -> None:
-    is_shared = sys.argv[1:] == [SHARED]
+    arguments = sys.argv[1:]
     del sys.argv[1:]
     files = {}
     for name in os.listdir(WORKER_DIR):
@@ -62,19 +46,23 @@ def main() -> None:
         os.remove(file.name)
     os.rmdir(WORKER_DIR)
 
-    path = os.path.abspath(OUTCOME_FILE)
+    root = os.getcwd()
     # The user's code finds an empty stdin, as in a pool.
-    calls = open(os.dup(0), "rb")
+    stdin = open(os.dup(0), "rb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     values = pickle.loads(files[GLOBALS_FILE]) if GLOBALS_FILE in files else {}
     runner = Runner(files.get("initializer"), values, **pickle.loads(files["settings"]))
-    if is_shared:
-        watch(lambda announce: run_shared(announce, runner, calls))
+    if arguments[:1] == [SERVE]:
+        # A call that runs alone need not wait for this import.
+        from . import _serving
+
+        if connection := _serving.accept(stdin.read()):
+            _serving.serve(connection, runner, f"{root}/{REPLY_FILE}", float(arguments[1]) / 1_000)
         return
 
-    outcome = runner.run(calls, lambda: None)
-    with open(path, "wb") as target:
-        pickle.dump(outcome, target)
+    outcome = runner.run(stdin, lambda: None)
+    with open(f"{root}/{OUTCOME_FILE}", "wb") as target:
+        pickle.dump(outcome, target, protocol=5)
 
 
 class InitializerFailed(Exception):
@@ -318,88 +306,6 @@ def snapshot() -> dict[tuple[int, str], Any]:
 
 def checksum(array: Any) -> int:
     return zlib.crc32((array.detach().numpy() if hasattr(array, "detach") else array).ravel("K").view("B"))
-
-
-def watch(work: Callable[[Callable[[bytes], object]], None]) -> None:
-    """Runs `work` in a child process, and kills it if it is silent for too long.
-
-    A thread could not interrupt a call that holds the GIL, and a signal would reach the call's own handlers.
-    """
-    reader, writer = os.pipe()
-    child = os.fork()
-    if child == 0:
-        try:
-            work(lambda phase: os.write(writer, phase))
-        finally:
-            os._exit(0)
-    os.close(writer)
-    phase = LOADING
-    while phase in SECONDS_MAX and select.select([reader], [], [], SECONDS_MAX[phase])[0]:
-        news = os.read(reader, 4096)
-        if not news:
-            break
-        phase = news.replace(PROGRESS, b"")[-1:] or phase
-    os.kill(child, signal.SIGKILL)
-    os.waitpid(child, 0)
-
-
-class ImportAnnouncer:
-    """Restarts the watchdog's timer at each new import, so that a slow import does not make a short call look long."""
-
-    def __init__(self, announce: Callable[[bytes], object]) -> None:
-        self._announce = announce
-        self._seen: set[str] = set()
-
-    def find_spec(self, name: str, path: object, target: object = None) -> None:
-        if name not in self._seen:
-            self._seen.add(name)
-            self._announce(PROGRESS)
-
-
-def run_shared(announce: Callable[[bytes], object], runner: Runner, calls: io.BufferedReader) -> None:
-    records = open(os.dup(1), "wb")
-    streams = [capture(1), capture(2)]
-    flush_c_streams = importlib.import_module("ctypes").CDLL(None).fflush
-    pid = os.getpid()
-    sys.meta_path.insert(0, ImportAnnouncer(announce))
-    started_at = time.monotonic()
-    deadline = None
-    written_bytes = 0
-    while calls.peek(1):
-        outcome = pickle.dumps(runner.run(io.BytesIO(pickle.load(calls)), lambda: announce(CALLING)))
-        # A copy that the call has forked must not write a second record.
-        if os.getpid() != pid:
-            return
-        for stream in (sys.stdout, sys.stderr):
-            stream.flush()
-        flush_c_streams(None)
-        fields = [*map(drain, streams), outcome]
-        records.writelines([RECORD_HEADER.pack(*map(len, fields)), *fields])
-        records.flush()
-        announce(LOADING)
-        written_bytes += sum(map(len, fields))
-        # The first call does not count, because it pays for the imports.
-        deadline = deadline or time.monotonic() + max(SHARED_SECONDS_MAX, time.monotonic() - started_at)
-        if time.monotonic() > deadline or written_bytes > SHARED_BYTES_MAX or not runner.is_unchanged():
-            break
-    records.write(END_RECORD)
-    records.flush()
-    # The watchdog sees no end of file while a process that a call has forked is alive.
-    announce(b".")
-
-
-def capture(descriptor: int) -> IO[bytes]:
-    file = open(f"{os.path.dirname(sys.path[0])}/.stream-{descriptor}", "a+b", buffering=0)
-    os.dup2(file.fileno(), descriptor)
-    return file
-
-
-def drain(file: IO[bytes]) -> bytes:
-    file.seek(0)
-    content = file.read()
-    if content:
-        file.truncate(0)
-    return content
 
 
 def list_files(directory: str) -> dict[str, tuple[int, ...]]:

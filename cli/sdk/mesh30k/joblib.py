@@ -27,11 +27,14 @@ __all__ = ["Backend"]
 
 # What `n_jobs=-1` means. joblib keeps twice as many batches submitted, and the hosts decide how many of them run.
 JOBS_DEFAULT = 64
+# The shortest and the longest ideal batch, in seconds. Without workers, each batch starts Python and imports its packages.
+BATCH_SECONDS_WITH_WORKERS = (0.5, 5)
+BATCH_SECONDS_ALONE = (5, 60)
 RUNS_LOCALLY = "mesh30k runs this loop on this machine, because %s"
 
 
 class Backend(parallel.AutoBatchingMixin, parallel.ParallelBackendBase):  # type: ignore[misc]
-    """Runs each batch of calls as a native job.
+    """Runs each batch of calls as one call of a `mesh30k.Executor`.
 
     A positive `n_jobs` limits the batches that run at once. A loop whose results are not plain data runs on this
     machine, unless `trust_hosts` is set. So does a loop that needs this machine's files, variables or shared memory,
@@ -40,14 +43,12 @@ class Backend(parallel.AutoBatchingMixin, parallel.ParallelBackendBase):  # type
 
     default_n_jobs = -1
     supports_retrieve_callback = True
-    # In seconds. Each batch starts Python and imports its packages, which often takes a second.
-    MIN_IDEAL_BATCH_DURATION = 5
-    MAX_IDEAL_BATCH_DURATION = 60
+    MIN_IDEAL_BATCH_DURATION: float
+    MAX_IDEAL_BATCH_DURATION: float
 
     def __init__(self, nesting_level: int | None = None, **options: Any) -> None:
         super().__init__(nesting_level=nesting_level)
-        # joblib batches the calls itself.
-        self._options: dict[str, Any] = {"environment": own_packages(), "share_interpreters": False, **options}
+        self._options: dict[str, Any] = {"environment": own_packages(), **options}
         self._loop_options = self._options
         self._remote: Executor | None = None
         self._local_initializer: Callable[..., object] | None = None
@@ -74,6 +75,10 @@ class Backend(parallel.AutoBatchingMixin, parallel.ParallelBackendBase):  # type
                 self._remote = Executor(**wanted)
             except HostMismatch as error:
                 log.warning(RUNS_LOCALLY, error)
+
+        has_workers = self._remote is not None and self._remote._pool is not None
+        batch_seconds = BATCH_SECONDS_WITH_WORKERS if has_workers else BATCH_SECONDS_ALONE
+        self.MIN_IDEAL_BATCH_DURATION, self.MAX_IDEAL_BATCH_DURATION = batch_seconds
         return self.effective_n_jobs(n_jobs)
 
     def effective_n_jobs(self, n_jobs: int | None) -> int:

@@ -43,8 +43,13 @@ fn executor_runs_functions_and_survives_node_restart() {
     );
 
     // Each file mostly waits for one job at a time, so run them at once.
-    let suites = ["test_executor.py", "test_scripts.py", "test_views.py"]
-        .map(|file| python(&user, file, "ben", &format!("'{TESTS_DIR}/{file}'")));
+    let suites = [
+        "test_executor.py",
+        "test_scripts.py",
+        "test_views.py",
+        "test_workers.py",
+    ]
+    .map(|file| python(&user, file, "ben", &format!("'{TESTS_DIR}/{file}'")));
     for suite in suites {
         succeeds(suite);
     }

@@ -23,9 +23,8 @@ from unittest import mock
 
 import mesh30k
 from common import HOSTS, Diverged, Point, diverge, running_task
-from mesh30k import _bundle, _sharing
+from mesh30k import _bundle
 from mesh30k._client import Client
-from mesh30k._dispatcher import PendingFuture
 from mesh30k._output import Output
 
 
@@ -161,10 +160,10 @@ class ExecutorTest(unittest.TestCase):
             return mock.patch.object(Client, method, autospec=True, side_effect=getattr(Client, method))
 
         with spy("download") as download, spy("post") as post, mock.patch("mesh30k._dispatcher.log") as log:
-            self.assertEqual(run(int), 0)
+            self.assertEqual(run(int, share_interpreters=False), 0)
             self.assertIn("keep=true", download.call_args.args[1])
             download.side_effect = OSError("disk full")
-            self.assertRaisesRegex(mesh30k.JobFailed, "disk full", run, int)
+            self.assertRaisesRegex(mesh30k.JobFailed, "disk full", run, int, share_interpreters=False)
         acknowledged = [call.args[2] for call in post.call_args_list if call.args[1].endswith("/acknowledge")]
         self.assertEqual(acknowledged, [{"parts": [0]}])
         self.assertNotIn("cannot acknowledge", str(log.mock_calls))
@@ -239,113 +238,17 @@ class ProcessPoolTest(unittest.TestCase):
 
     def test_repeated_generator_is_refused_unless_it_is_an_argument(self):
         generator = random.Random(1)
-        cases = [(lambda _: generator.random(), {}), (lambda _: random.random(), {"initializer": lambda: random.seed(1)})]
+        seeding = {"initializer": lambda: random.seed(1), "max_tasks_per_child": 2}
+        cases = [(lambda _: generator.random(), {}), (lambda _: random.random(), seeding)]
         for function, options in cases:
             with mesh30k.Executor(hosts=HOSTS, **options) as pool:
-                self.assertRaisesRegex(mesh30k.HostMismatch, "generator.*seed from its arguments", list, pool.map(function, range(2)))
+                self.assertRaisesRegex(mesh30k.HostMismatch, "generator.*seed from its arguments", list, pool.map(function, range(3)))
 
         with mock.patch("mesh30k._executor.log") as log, mesh30k.Executor(hosts=HOSTS) as pool:
             unused = pool.map(lambda _: bool(generator), range(2))
             self.assertEqual(set(pool.map(random.Random.random, [generator] * 2)), {random.Random(1).random()})
             self.assertTrue(all(unused))
         log.warning.assert_not_called()
-
-
-def count_calls():
-    """Returns the number of calls that this interpreter has run, including this one."""
-    os.calls = getattr(os, "calls", 0) + 1
-    return os.calls
-
-
-class SharingTest(unittest.TestCase):
-    """Bursts of calls. The first round has four parts, each with a quarter of the calls."""
-
-    def burst(self, function, count, **options):
-        """Lifts the worker's time limits, so that a busy machine does not change which calls share an interpreter."""
-        patient = "from mesh30k_worker import _worker as w; w.SHARED_SECONDS_MAX = w.SECONDS_MAX[w.CALLING] = 600; main()"
-        with mock.patch.object(_bundle, "MAIN", _bundle.MAIN.replace("main()", patient)):
-            pool = mesh30k.Executor(hosts=HOSTS, **options)
-        with pool:
-            # A pause would end the burst.
-            with pool._dispatcher._changed:
-                return [pool.submit(function, number) for number in range(count)]
-
-    def test_calls_share_interpreters_but_no_files_or_outcomes(self):
-        def call(number):
-            found = {str(path): path.is_file() and path.read_text() for path in Path().rglob("*")}
-            if number in (18, 28):
-                Path("input" if number == 18 else "new").write_text("changed")
-            if number == 38:
-                os.chdir("..")
-            os.write(1, b"%d\n" % number)
-            return found, count_calls(), 1 / (number - 7)
-
-        with tempfile.NamedTemporaryFile() as file, contextlib.redirect_stdout(io.StringIO()) as printed:
-            with self.assertLogs("mesh30k") as logs:
-                futures = self.burst(call, 40, mounts={file.name: "input"}, strict=False)
-        self.assertIn("its change to input is lost", str(logs.output))
-        self.assertEqual(sorted(map(int, printed.getvalue().split())), list(range(40)))
-        self.assertIsInstance(futures[7].exception(), ZeroDivisionError)
-        for number in set(range(40)) - {7}:
-            calls = 1 if number in (19, 29, 39) else number % 10 + 1
-            self.assertEqual(futures[number].result(), ({"input": ""}, calls, 1 / (number - 7)))
-
-    def test_interpreter_does_not_remember_a_file_of_an_earlier_call(self):
-        def call(number):
-            Path("generated.py").write_text(f"number = {number}")
-            return __import__("generated").number
-
-        self.assertEqual([future.result() for future in self.burst(call, 9, strict=False)], list(range(9)))
-
-    def test_only_the_call_that_crashes_or_exceeds_a_limit_is_affected(self):
-        def call(number):
-            if number == 1:
-                os._exit(3)
-            if number == 5:
-                return len([b"x" * (200 << 20), time.sleep(60)])
-            return number, count_calls()
-
-        futures = self.burst(call, 12, memory="64MiB")
-        self.assertRaisesRegex(mesh30k.JobFailed, "exited with code 3", futures[1].result)
-        self.assertRaises(mesh30k.OutOfMemory, futures[5].result)
-        # Call 2 got a new interpreter. Call 4 was not repeated in one, although its part was killed.
-        expected = {0: 1, 2: 1, 3: 1, 4: 2, 6: 1, 7: 2, 8: 3, 9: 1, 10: 2, 11: 3}
-        self.assertEqual(dict(futures[number].result() for number in expected), expected)
-
-    def test_long_call_does_not_hold_back_others_and_can_be_cancelled(self):
-        with mesh30k.Executor(hosts=HOSTS) as pool:
-            with pool._dispatcher._changed:
-                futures = [pool.submit(time.sleep, 600 if number == 10 else 0) for number in range(12)]
-            self.assertIsNone(futures[9].result(60))
-            self.assertTrue(futures[10].cancel())
-        self.assertIsNone(futures[11].result(0))
-
-    def test_kill_keeps_finished_calls_and_stop_queues_nothing(self):
-        def end_group(ending):
-            """Returns the futures of three calls, and what is queued, after a part that has finished only the first."""
-            dispatcher = _sharing.SharingDispatcher(mock.Mock(), [], "", {})
-            calls = [_sharing.Call({}, None, PendingFuture(), b"", lambda _, it: it.outcome.read()) for _ in range(3)]
-            [part] = dispatcher._divide(mock.Mock(), calls, 3, 0)
-            stdout = struct.pack("<QQQ", 0, 0, 2) + b"ok" + struct.pack("<QQQ", 0, 0, 2) + b"o"
-            index = b"\x06" + struct.pack("<Q", len(stdout)) + bytes(28)
-            output = Output(io.BytesIO(struct.pack("<I", len(index)) + index + stdout), ending, "job")
-            with mock.patch.object(dispatcher, "_enqueue") as enqueue:
-                part.future.complete(lambda: part.read(output))
-            self.assertEqual(calls[0].future.result(0), b"ok")
-            return [call.future for call in calls], [call.args[2].future for call in enqueue.call_args_list]
-
-        futures, queued = end_group("time_limit")
-        self.assertEqual(queued, futures[1:])
-        futures, queued = end_group("stopped")
-        self.assertEqual(queued, [])
-        for future in futures[1:]:
-            self.assertRaisesRegex(mesh30k.JobFailed, "was stopped", future.result, 0)
-
-    def test_calls_with_effects_never_share(self):
-        for options in ({"allow_network": True}, {"share_interpreters": False}):
-            with mesh30k.Executor(hosts=HOSTS, **options) as pool, mock.patch.object(pool, "_dispatcher") as dispatcher:
-                pool.submit(int)
-            dispatcher.submit.assert_called_once()
 
 
 if __name__ == "__main__":

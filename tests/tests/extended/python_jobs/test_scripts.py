@@ -82,7 +82,7 @@ def from_seeded(_): return seeded.random()
 def from_reseeded(_): return reseeded.random()
 if __name__ == "__main__":
     reseeded.seed(1)
-    with Pool() as pool:
+    with Pool(max_tasks_per_child=6) as pool:
         print(pool.submit(default, 0).result() == random.random())
         for draws in [pool.map(draw, range(12)) for draw in (default, own, from_fresh, from_seeded, from_reseeded)]:
             try:
