@@ -14,7 +14,7 @@
 
 use std::io::{self, ErrorKind, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
-use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -150,7 +150,7 @@ impl Portal {
     pub async fn connect_to_worker(&self) -> Result<UnixStream, Failure> {
         let (mut files, _) = self.order(&Order::WorkerSocket).await?;
         let file = files.pop().ok_or_else(too_many_files)?;
-        UnixStream::connect(format!("/proc/self/fd/{}", file.as_raw_fd()))
+        UnixStream::connect(descriptors::path_of(&file))
             .await
             .map_err(|_| no_worker())
     }

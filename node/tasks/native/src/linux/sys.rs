@@ -17,6 +17,8 @@ use rustix::io::retry_on_intr;
 use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
 
+pub(super) use mesh30k_platform::descriptors::path_of;
+
 const F_SETSIG: libc::c_int = 10;
 
 fn checked<T: Default + PartialOrd>(result: T) -> io::Result<T> {
@@ -31,11 +33,6 @@ fn checked<T: Default + PartialOrd>(result: T) -> io::Result<T> {
 pub(super) fn time(clock: ClockId) -> Duration {
     let time = clock_gettime(clock);
     Duration::new(time.tv_sec.cast_unsigned(), time.tv_nsec as u32)
-}
-
-/// Returns a path that names exactly the file that `descriptor` has open.
-pub(super) fn path_of(descriptor: &OwnedFd) -> String {
-    format!("/proc/self/fd/{}", descriptor.as_raw_fd())
 }
 
 /// Returns whether `source` becomes readable, or is closed by its peer, within `timeout`.
