@@ -61,7 +61,9 @@ TURN_SECONDS = 2.0
 # The same, if only this group's own workers may be waiting.
 OWN_TURN_SECONDS = 30.0
 # By this time, a host no longer reports a worker that has started as a waiter.
-NOTICE_SECONDS = 1.0
+NOTICE_SECONDS = 0.4
+# The longest pause between the end of a worker that has given way and the start of its successor.
+HANDOVER_SECONDS_MAX = 1.0
 # A worker that is no longer needed may start and end normally, within twice the time of the latest start and this.
 SURPLUS_SECONDS_MAX = 2.0
 CLOSE_SECONDS = 2.0
@@ -151,7 +153,7 @@ class Worker:
 
     def is_handing_over(self, now: float) -> bool:
         is_awaited = self.waiters is not Waiters.NOBODY
-        return is_awaited and self.stage is Stage.CLOSED and now < self.changed_at + NOTICE_SECONDS
+        return is_awaited and self.stage is Stage.CLOSED and now < self.changed_at + HANDOVER_SECONDS_MAX
 
     def enter(self, stage: Stage) -> None:
         self.stage = stage
