@@ -16,7 +16,7 @@ mod commit;
 pub(super) mod files;
 pub(super) mod origin;
 mod patch;
-mod redaction;
+pub(super) mod redaction;
 pub(super) mod revision;
 pub(super) mod sent_files;
 
@@ -28,7 +28,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use serde::Serialize;
 
-use self::redaction::without_credentials;
+use self::redaction::{HIDDEN, is_secret_value, without_credentials};
 use self::revision::Revision;
 use crate::member_names::MemberNames;
 
@@ -89,7 +89,8 @@ impl Record {
         for part in &parts {
             let mut row = Row::new(task, part, names, directory_of(part));
             if let Some(revision) = revisions.iter().find(|it| it.number == part.revision) {
-                row.set_command(revision, &part.args, repeats_shared);
+                let args = without_secret_cells(task, part);
+                row.set_command(revision, &args, repeats_shared);
             }
             rows.push(row);
         }
@@ -105,6 +106,19 @@ impl Record {
     }
 }
 
+/// Returns a row's own arguments, without the values of the columns that hold secrets.
+fn without_secret_cells(task: &TaskStatus, row: &PartRow) -> Vec<String> {
+    let mut args = row.args.clone();
+    for (column, value) in task.columns.iter().zip(&row.values) {
+        if is_secret_value(column, value) {
+            for arg in &mut args {
+                *arg = arg.replace(value, HIDDEN);
+            }
+        }
+    }
+    args
+}
+
 impl Row {
     fn new(
         task: &TaskStatus,
@@ -112,10 +126,18 @@ impl Row {
         names: &MemberNames,
         directory: Option<String>,
     ) -> Self {
-        let values = row.values.iter().map(|value| without_credentials(value));
+        let cells = task.columns.iter().zip(&row.values);
+        let values = cells.map(|(column, value)| {
+            let shown = if is_secret_value(column, value) {
+                HIDDEN.to_owned()
+            } else {
+                without_credentials(value)
+            };
+            (column.clone(), shown)
+        });
         Self {
             part: row.part,
-            values: task.columns.iter().cloned().zip(values).collect(),
+            values: values.collect(),
             state: row.status,
             exit_code: row.finished_result().map(|result| result.exit.code()),
             host: row.host.map(|host| names.of_node(host)),

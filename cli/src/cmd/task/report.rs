@@ -305,8 +305,8 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
     if code == Some(FailureCode::Failed) && task.parts_failed > 0 && has_unfinished {
         return format!(
             "{cause}\n\
-             Run the failed and the remaining parts with `mesh30k task retry --failed {id}`, or \
-             omit --failed to run only the remaining ones."
+             Run the failed and the remaining parts with `mesh30k task retry --failed {id}`. \
+             After a fix, add --current. Without --failed, only the remaining ones run."
         );
     }
 

@@ -268,8 +268,12 @@ impl Request {
         &mut self,
         session: &Session,
         keeper: &ApiClient,
+        after: &[Hash],
         typed: Origin,
     ) -> Result<Code> {
+        // A name may stand for a newer task by now.
+        self.after = after.iter().map(Hash::to_string).collect();
+
         // The task keeps its placement and its payer, and this command forwards no port.
         self.detach = true;
         self.payment.purpose = None;
@@ -294,8 +298,15 @@ impl Request {
         let source = self.source(session)?;
         let kind = source.kind();
         self.check_options(kind)?;
-        for task in self.after.iter_mut().filter(|_| keeper.is_none()) {
-            *task = lookup::find(session, task)?.1.id.to_string();
+        let mut earlier_rows = Vec::new();
+        for name in &mut self.after {
+            let (client, task) = match lookup::find(session, name) {
+                // A task keeps the files of its dependencies after the node has forgotten them.
+                Err(_) if keeper.is_some() => continue,
+                found => found?,
+            };
+            *name = task.id.to_string();
+            earlier_rows.extend(after::local_rows(&client, &task)?);
         }
         let listeners = if self.detach {
             Listeners::default()
@@ -317,6 +328,7 @@ impl Request {
         )?;
         let root = Root::find(self.job.project)?;
         let mut decisions = self.job.decisions()?;
+        decisions.excluded.extend(earlier_rows);
         if root.is_project {
             Answers::load(&root.top)?.add_to(&mut decisions);
         }

@@ -33,6 +33,7 @@ fn sweep_is_limited_gathered_and_retried_by_name() {
 
     names_stand_for_ids(&ana);
     stopped_sweep_is_gathered_and_continued(&ana);
+    gathering_step_gets_no_result_of_an_earlier_run(&ana);
     excluded_host_gets_no_part(&ana);
     build_outlives_a_move(&ana, &ben);
 }
@@ -93,6 +94,27 @@ fn stopped_sweep_is_gathered_and_continued(user: &Member) {
     );
     exits(user, 3, "mesh30k task retry sweep", &[]);
     assert_eq!(ok(user, &gather), "1 4 5 6");
+}
+
+fn gathering_step_gets_no_result_of_an_earlier_run(user: &Member) {
+    let sweep = "mesh30k run --local --name again --array 1-3 --out earlier";
+    ok(
+        user,
+        &format!("{sweep} -- sh -c 'echo old{{index}} >out/score'"),
+    );
+    let stops = "sh -c 'test {index} = 1 && echo new{index} >out/score'";
+    let limits = "--max-running 1 --max-fails 1";
+    exits(
+        user,
+        MESH_FAILED,
+        &format!("{sweep} {limits} -- {stops}"),
+        &[],
+    );
+    assert_eq!(ok(user, "cat earlier/part-3/score"), "old3");
+
+    let gather = "mesh30k run --local --after again --allow-failed --mount earlier";
+    let scores = ok(user, &format!("{gather} -- sh -c 'cat earlier/*/score'"));
+    assert_eq!(scores, "new1");
 }
 
 fn excluded_host_gets_no_part(user: &Member) {

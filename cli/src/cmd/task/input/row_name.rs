@@ -8,6 +8,8 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Hash, is_unprintable};
 use mesh30k_types::result_names::UNTRUSTED;
 
+use crate::cmd::task::record::redaction::{is_secret_value, without_credentials};
+
 /// Maximum length of a name without its hash.
 const READABLE_BYTES_MAX: usize = 120;
 /// In a name that is too long, each value is cut to the first of these lengths that fits.
@@ -21,19 +23,32 @@ pub(super) fn of_row(columns: &[String], values: &[String]) -> String {
     // The sort is stable, so columns with the same name keep their order.
     pairs.sort_by_key(|(column, _)| *column);
 
+    // Users share their results, so a name must not show a secret.
+    let shown = pairs
+        .iter()
+        .take(READABLE_BYTES_MAX)
+        .map(|(column, value)| {
+            if is_secret_value(column, value) {
+                (column, String::new())
+            } else {
+                (column, without_credentials(value))
+            }
+        });
+    let shown = Vec::from_iter(shown);
+
     let mut name = String::new();
-    let mut is_whole = true;
+    let mut is_whole = shown
+        .iter()
+        .zip(&pairs)
+        .all(|(shown, pair)| shown.1 == *pair.1);
     for chars_max in VALUE_CHARS_MAX {
-        let cells = pairs
-            .iter()
-            .take(READABLE_BYTES_MAX)
-            .map(|(column, value)| {
-                format!(
-                    "{}={}",
-                    readable(column),
-                    readable(end_of(value, chars_max))
-                )
-            });
+        let cells = shown.iter().map(|(column, value)| {
+            format!(
+                "{}={}",
+                readable(column),
+                readable(end_of(value, chars_max))
+            )
+        });
         name = Vec::from_iter(cells).join(",");
         if name.len() <= READABLE_BYTES_MAX {
             break;
@@ -52,7 +67,11 @@ pub(super) fn of_line(line: &str) -> String {
     if line.len() <= READABLE_BYTES_MAX && is_plain(line) {
         return line.to_owned();
     }
-    with_hash(&readable(end_of(line, READABLE_BYTES_MAX)), line.as_bytes())
+    let shown = without_credentials(line);
+    with_hash(
+        &readable(end_of(&shown, READABLE_BYTES_MAX)),
+        line.as_bytes(),
+    )
 }
 
 /// Returns whether no file system changes `text` in a name, or confuses it with another. Some
@@ -109,6 +128,13 @@ mod tests {
         assert_eq!(name(&[("sex", "F"), ("seed", "7")]), expected);
         assert_eq!(of_line("a.1"), "a.1");
         assert_eq!(of_line("d/b.fq"), "d_b.fq~62db393ec48e13c5");
+    }
+
+    #[test]
+    fn name_shows_no_secret() {
+        let row = |key| name(&[("api_key", key), ("url", "https://me:hunter@a")]);
+        assert!(!row("abc").contains("abc") && !row("abc").contains("hunter"));
+        assert_ne!(row("abc"), row("abd"));
     }
 
     #[test]

@@ -6,9 +6,9 @@ use std::sync::LazyLock;
 
 use mesh30k_api::tasks::Secrets;
 use mesh30k_text::CommandLine;
-use regex::bytes::Regex;
+use regex::bytes::{Captures, Regex};
 
-const HIDDEN: &str = "REDACTED";
+pub(super) const HIDDEN: &str = "REDACTED";
 /// A shorter value, such as that of `OMP_NUM_THREADS`, would match by chance.
 const SECRET_BYTES_MIN: usize = 8;
 /// A generated credential has a run of at least this many letters and digits.
@@ -16,16 +16,29 @@ const RANDOM_BYTES_MIN: usize = 16;
 
 /// In each pattern, the group `value` is the secret.
 const URL_LOGIN: &str = r"(?:https?://|://[^/\s:@]*:)(?<value>[^/\s@${}]+)@";
-/// The end of the name of an option or a variable that holds a secret.
-const NAME: &str = r"(?:token|secret|password|passwd|passphrase|signature|apikey|\w[_-]key)";
+/// The end of the name of an option, a variable or a column that holds a secret.
+const SURE_NAME: &str = r"(?:secret|password|passwd|passphrase|api[_-]?key)";
+/// These also name ordinary parameters, such as `--sort-key` and `--eos-token`. So they hide only a
+/// value of at least `LONG_VALUE_BYTES`.
+const DOUBTFUL_NAME: &str = r"(?:token|signature|\w[_-]key)";
+const LONG_VALUE_BYTES: usize = 20;
 
 static URL: LazyLock<Option<Regex>> = LazyLock::new(|| pattern(URL_LOGIN));
 static ASSIGNMENT: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    let name = format!("(?:{SURE_NAME}|(?<doubtful>{DOUBTFUL_NAME}))");
+    let option = format!("(?:{SURE_NAME}|(?<doubtful_option>{DOUBTFUL_NAME}))");
     pattern(&format!(
-        r#"(?:{NAME}["']?[ \t]*[=:][ \t]*|--[\w-]*{NAME} +|bearer +)["']?(?<value>[^\s"'&${{][^\s"'&]*)"#
+        r#"(?:{name}["']?[ \t]*[=:][ \t]*|--[\w-]*{option} +|bearer +)["']?(?<value>[^\s"'&${{][^\s"'&]*)"#
     ))
 });
-static OPTION: LazyLock<Option<Regex>> = LazyLock::new(|| pattern(&format!(r"^--[\w-]*{NAME}$")));
+/// In a file: a quoted text, or a last word with a digit, and not an expression.
+static LITERAL: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    pattern(&format!(
+        r#"(?m){SURE_NAME}["']?[ \t]*[=:][ \t]*(?<value>["'][^\s"'${{][^\n"']{{3,}}["']|[\w@#%!+-]{{3,}}\d[\w@#%!+-]*[ \t\r]*$)"#
+    ))
+});
+static NAME: LazyLock<Option<Regex>> =
+    LazyLock::new(|| pattern(&format!("(?:{SURE_NAME}|(?<doubtful>{DOUBTFUL_NAME}))$")));
 
 /// The values of a task's secrets.
 pub(in crate::cmd::task) struct SecretValues(Vec<String>);
@@ -54,6 +67,7 @@ impl SecretValues {
         // Source code has many harmless assignments to `token`.
         self.is_in(text)
             || text.contains("://") && values(&URL, text).next().is_some()
+            || values(&LITERAL, text).next().is_some()
             || text.lines().filter(|line| looks_random(line)).any(|line| {
                 values(&ASSIGNMENT, line).any(|range| line.get(range).is_some_and(looks_random))
             })
@@ -78,9 +92,7 @@ pub(in crate::cmd::task) fn redacted(words: &[String], secret_positions: &[u32])
             Some(name) if is_secret || looks_random(&word[name.len()..]) => {
                 format!("{name}={HIDDEN}")
             }
-            _ if is_secret || is_secret_option(previous) && !word.starts_with('-') => {
-                HIDDEN.to_owned()
-            }
+            _ if is_secret || is_value_of_secret_option(previous, word) => HIDDEN.to_owned(),
             _ => without_credentials(word),
         });
         previous = word;
@@ -94,15 +106,26 @@ fn variable_name(word: &str) -> Option<&str> {
     word.get(..word.len() - value.len() - 1)
 }
 
-fn is_secret_option(word: &str) -> bool {
-    word.starts_with("--")
-        && OPTION
-            .as_ref()
-            .is_some_and(|it| it.is_match(word.as_bytes()))
+fn is_value_of_secret_option(previous: &str, word: &str) -> bool {
+    previous.starts_with("--")
+        && !previous.contains('=')
+        && !word.starts_with(['-', '{'])
+        && is_secret_value(previous, word)
+}
+
+/// Returns whether `value` is a secret, as the value of an option or a column with this `name`.
+pub(in crate::cmd::task) fn is_secret_value(name: &str, value: &str) -> bool {
+    let groups = NAME.as_ref().and_then(|it| it.captures(name.as_bytes()));
+    !value.is_empty() && groups.is_some_and(|groups| is_convincing(&groups, value.len()))
+}
+
+fn is_convincing(groups: &Captures<'_>, value_bytes: usize) -> bool {
+    let doubtful = groups.name("doubtful").or(groups.name("doubtful_option"));
+    doubtful.is_none() || value_bytes >= LONG_VALUE_BYTES
 }
 
 /// Replaces the logins in URLs, and the values of what has the name of a secret.
-pub(super) fn without_credentials(word: &str) -> String {
+pub(in crate::cmd::task) fn without_credentials(word: &str) -> String {
     let mut word = word.to_owned();
     if !word.contains([':', '=', ' ']) {
         return word;
@@ -124,7 +147,10 @@ fn values<'a>(
     let matches = pattern
         .iter()
         .flat_map(|it| it.captures_iter(text.as_bytes()));
-    matches.filter_map(|groups| Some(groups.name("value")?.range()))
+    matches.filter_map(|groups| {
+        let value = groups.name("value")?.range();
+        is_convincing(&groups, value.len()).then_some(value)
+    })
 }
 
 fn looks_random(text: &str) -> bool {
@@ -157,7 +183,7 @@ mod tests {
                 "--env|KEY|--|fit|4|REDACTED",
             ),
             (
-                "--env|RATE=0.1|--env|HF_TOKEN=abc",
+                "--env|RATE=0.1|--env|HF_TOKEN=hf_abcdefghijklmnopqrstuvwxyz",
                 "--env|RATE=0.1|--env|HF_TOKEN=REDACTED",
             ),
             ("--env=W=0123456789abcdef01", "--env=W=REDACTED"),
@@ -170,7 +196,7 @@ mod tests {
                 "--max-tokens|9|--token-file|t|--use-token|--",
             ),
             (
-                "https://me:pw@a/b@v1?id=3&token=x",
+                "https://me:pw@a/b@v1?id=3&token=abcdefghijklmnopqrstuvwxyz",
                 "https://REDACTED@a/b@v1?id=3&token=REDACTED",
             ),
             (
@@ -180,6 +206,10 @@ mod tests {
             (
                 "curl -H 'A: Bearer abc' --secret x",
                 "curl -H 'A: Bearer REDACTED' --secret REDACTED",
+            ),
+            (
+                "--sort-key|name|--eos_token|END|--max_token=512",
+                "--sort-key|name|--eos_token|END|--max_token=512",
             ),
             (
                 "TOKEN=$1 fit --api-key={key}",
@@ -202,6 +232,9 @@ mod tests {
             ("--index-url https://me:pw@pypi.example/simple", true),
             ("API_KEY = \"sk-0123456789abcdefXYZ\"", true),
             ("--index-url https://me:${PW}@pypi.example/simple", false),
+            ("db:\n  password: hunter2hunter2\n", true),
+            ("DB_PASSWORD = \"correct horse\"", true),
+            ("password = args.password1\nsecret = 42", false),
             ("token = tokens[4]; sort_key = by_name", false),
             ("commit = '0123456789abcdef0123'", false),
         ] {

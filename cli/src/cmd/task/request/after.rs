@@ -1,16 +1,36 @@
 //! `--after`: finds the tasks that a new one waits for, and says where their files will be.
 
 use std::collections::BTreeSet;
-use std::path::{self, Path};
+use std::fs;
+use std::path::{self, Path, PathBuf};
 
 use anyhow::{Result, bail};
-use mesh30k_api::tasks::TaskState;
+use mesh30k_api::tasks::{TaskState, TaskStatus};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::spec::inheritance::inherited_out_dir;
 use mesh30k_types::native::Outputs;
 
+use crate::cmd::task::delivery::part_dirs;
 use crate::output::note;
+
+/// Returns the local directories of a sweep's rows. A later step must not get them, because those of
+/// the rows that fail would hold the results of an earlier run. It inherits the others anyway.
+pub(super) fn local_rows(client: &ApiClient, task: &TaskStatus) -> Result<Vec<PathBuf>> {
+    let output_dir = task
+        .output_dir
+        .as_ref()
+        .filter(|_| !task.columns.is_empty());
+    let Some(output_dir) = output_dir.and_then(|dir| fs::canonicalize(dir).ok()) else {
+        return Ok(Vec::new());
+    };
+
+    let rows = client.task_parts(&task.id)?;
+    let dirs = rows
+        .iter()
+        .map(|row| output_dir.join(part_dirs(task, row).own));
+    Ok(dirs.filter(|dir| dir.is_dir()).collect())
+}
 
 /// Checks the tasks of `--after`, and returns their ids. `read_now` has the local paths that are read at
 /// submission, so the output of those tasks cannot change them.

@@ -116,7 +116,7 @@ impl Current {
             .created_dir
             .filter(|created| output_dir.is_some_and(|dir| holds_only(Path::new(created), dir)));
         let built = in_dir(&dir, || {
-            parse(&origin.arguments)?.rebuild(session, client, origin)
+            parse(&origin.arguments)?.rebuild(session, client, &task.after, origin)
         })?;
         let Code {
             spec,

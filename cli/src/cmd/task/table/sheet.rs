@@ -11,7 +11,7 @@ use mesh30k_ledger::types::Hash;
 use serde::{Deserialize, Serialize};
 
 use super::columns::Columns;
-use super::stdout::{Parser, is_number};
+use super::stdout::{Parsed, Parser, is_number};
 
 /// What the table says about a part, apart from its stdout.
 #[derive(Serialize, Deserialize)]
@@ -45,6 +45,9 @@ pub(super) struct Sheet {
     /// without rows.
     texts: BTreeSet<Hash>,
     headers: BTreeSet<Hash>,
+    /// The hash of each header that only other parts can confirm, by part. Until then, `spool` has
+    /// that part's whole stdout as its text.
+    doubtful: BTreeMap<u32, Hash>,
     has_errors: bool,
 }
 
@@ -59,12 +62,45 @@ impl Sheet {
             spans: BTreeMap::new(),
             texts: BTreeSet::new(),
             headers: BTreeSet::new(),
+            doubtful: BTreeMap::new(),
             has_errors: false,
         })
     }
 
     pub(super) fn add(&mut self, part: Part, stdout: &str) -> Result<()> {
         let parsed = self.parser.parse(stdout);
+        let Some(header) = parsed.doubtful_header() else {
+            return self.add_parsed(part, parsed);
+        };
+
+        self.doubtful.insert(part.index, hash(header));
+        self.append(&Spooled {
+            part,
+            text: stdout.to_owned(),
+            rows: Vec::new(),
+        })
+    }
+
+    /// Accepts a doubtful header if a table with numbers has it too, or if no part has another.
+    fn settle_doubts(&mut self) -> Result<()> {
+        let doubtful = std::mem::take(&mut self.doubtful);
+        let all = BTreeSet::from_iter(doubtful.values().chain(&self.headers));
+        let is_unanimous = all.len() == 1;
+
+        for (index, header) in doubtful {
+            let (offset, length) = self.spans[&index];
+            let Spooled { part, text, .. } = self.read(offset, length)?;
+            let parsed = if is_unanimous || self.headers.contains(&header) {
+                self.parser.parse(&text)
+            } else {
+                Parsed::text(&text)
+            };
+            self.add_parsed(part, parsed)?;
+        }
+        Ok(())
+    }
+
+    fn add_parsed(&mut self, part: Part, parsed: Parsed<'_>) -> Result<()> {
         let ids = self.columns.ids(part.index, &parsed.names, &self.inputs)?;
         let mut rows = Vec::new();
         for cells in parsed.rows {
@@ -84,9 +120,13 @@ impl Sheet {
         self.headers.extend(parsed.header.map(hash));
         self.has_errors |= !part.error.is_empty();
 
-        let index = part.index;
         let text = parsed.text.to_owned();
-        let bytes = serde_json::to_vec(&Spooled { part, text, rows })?;
+        self.append(&Spooled { part, text, rows })
+    }
+
+    fn append(&mut self, spooled: &Spooled) -> Result<()> {
+        let index = spooled.part.index;
+        let bytes = serde_json::to_vec(spooled)?;
         self.spool
             .write_all(&bytes)
             .context("cannot write a temporary file; set TMPDIR")?;
@@ -97,7 +137,8 @@ impl Sheet {
 
     /// Writes the values, `state`, the output columns, `output` and `error`. The last two are left
     /// out if they are empty.
-    pub(super) fn write(&self, out: impl Write) -> Result<()> {
+    pub(super) fn write(mut self, out: impl Write) -> Result<()> {
+        self.settle_doubts()?;
         let has_text = !self.texts.is_subset(&self.headers);
         let mut header = self.inputs.clone();
         header.push(self.own_heading("state"));
@@ -108,7 +149,11 @@ impl Sheet {
         if self.has_errors {
             header.push(self.own_heading("error"));
         }
-        let (ids, headings): (Vec<_>, Vec<_>) = self.columns.headings(&header).into_iter().unzip();
+
+        // A program's column keeps its heading, whether or not parts have failed.
+        let reserved = ["output", "error"].map(|name| self.own_heading(name));
+        let taken = [header.as_slice(), &reserved].concat();
+        let (ids, headings): (Vec<_>, Vec<_>) = self.columns.headings(&taken).into_iter().unzip();
         header.splice(outputs_at..outputs_at, headings);
 
         let mut writer = csv::Writer::from_writer(out);

@@ -30,6 +30,22 @@ pub(super) struct Parsed<'a> {
     pub(super) rows: Vec<Vec<(usize, String)>>,
 }
 
+impl<'a> Parsed<'a> {
+    pub(super) fn text(stdout: &'a str) -> Self {
+        Self {
+            text: stdout.trim(),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the header of a table without any number. It could also be a row, or a line of a log.
+    pub(super) fn doubtful_header(&self) -> Option<&'a str> {
+        let mut cells = self.rows.iter().flatten();
+        self.header
+            .filter(|_| !cells.any(|(_, cell)| is_number(cell)))
+    }
+}
+
 pub(super) struct Parser {
     non_finite: Regex,
 }
@@ -45,11 +61,8 @@ impl Parser {
         let stdout = stdout.trim_start_matches('\u{feff}');
         let mut parsed = self
             .json(stdout)
-            .or_else(|| table(stdout))
-            .unwrap_or(Parsed {
-                text: stdout,
-                ..Parsed::default()
-            });
+            .or_else(|| table(stdout).filter(|table| !is_prose(table)))
+            .unwrap_or_else(|| Parsed::text(stdout));
         parsed.text = parsed.text.trim();
         parsed
     }
@@ -142,6 +155,13 @@ fn table(stdout: &str) -> Option<Parsed<'_>> {
                 .map(|cells| cells.into_iter().enumerate().collect()),
         ),
     })
+}
+
+/// Sentences have a space after each comma.
+fn is_prose(table: &Parsed<'_>) -> bool {
+    table
+        .doubtful_header()
+        .is_some_and(|header| header.contains(", "))
 }
 
 /// Returns whether a cell can name a column. `epoch 1` and `loss=0.5` are data.

@@ -66,6 +66,25 @@ fn clashing_names_hide_no_value() {
 }
 
 #[test]
+fn programs_column_keeps_its_name_when_the_failures_are_fixed() {
+    let error = "{\"error\": 0.1}";
+    assert!(table(&[error, "!"]).starts_with("seed,state,output.error,error\n"));
+    assert!(table(&[error, error]).starts_with("seed,state,output.error\n"));
+}
+
+#[test]
+fn table_without_numbers_needs_a_common_header() {
+    assert_eq!(
+        table(&["gene,call\na,yes\n", "!", "gene,call\nb,no\n"]),
+        "seed,state,gene,call,error\n1,done,a,yes,\n2,failed,,,exited with code 1\n3,done,b,no,\n"
+    );
+    assert_eq!(
+        table(&["cat,PASS\nx,FAIL\n", "dog,PASS\nx,FAIL\n"]),
+        "seed,state,output\n1,done,\"cat,PASS\nx,FAIL\"\n2,done,\"dog,PASS\nx,FAIL\"\n"
+    );
+}
+
+#[test]
 fn json_keeps_its_digits_and_the_order_of_its_keys() {
     assert_eq!(
         table(&[
@@ -86,6 +105,7 @@ fn output_without_a_header_is_one_cell() {
         "0.5\n0.7",
         "hello, world",
         "ant\nbee",
+        "Loading, please wait\nDone, saved",
         "epoch 1, loss 0.5\nepoch 2, loss 0.4",
         "a=x,b=y\na=y,b=x",
         "a,b\n1,2\nfinished",
