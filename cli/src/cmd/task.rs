@@ -137,7 +137,7 @@ pub(crate) enum Task {
         mesh30k task retry sweep --failed --current\n  \
         mesh30k task retry --failed 5f0c9a1e --memory 16GiB\n  \
         mesh30k task retry 5f0c9a1e --max-cost 25")]
-    Retry(retry::Retry),
+    Retry(Box<retry::Retry>),
     /// Pull a container image into this node, and print its name with its digest.
     ///
     /// `run --image` does this by itself. With that name, it does not ask the registry again.

@@ -128,7 +128,8 @@ fn init(validators: &[Site], others: &[Site]) {
         founder.name
     ));
 
-    for sites in [&validators[1..], others] {
+    // Dozens of unoptimised nodes that join at once would starve two cores.
+    for sites in [&validators[1..]].into_iter().chain(others.chunks(6)) {
         in_parallel(sites, |site| {
             let token = founder.run("invite");
             site.start(&format!(
