@@ -18,7 +18,7 @@ const RANDOM_BYTES_MIN: usize = 16;
 const URL_LOGIN: &str = r"(?:https?://|://[^/\s:@]*:)(?<value>[^/\s@${}]+)@";
 /// The end of the name of an option, a variable or a column that holds a secret.
 const SURE_NAME: &str = r"(?:secret|password|passwd|passphrase|api[_-]?key)";
-/// These also name ordinary parameters, such as `--sort-key` and `--eos-token`. So they hide only a
+/// These also name ordinary parameters, such as `sort_key` and `eos_token`. So they hide only a
 /// value of at least `LONG_VALUE_BYTES`.
 const DOUBTFUL_NAME: &str = r"(?:token|signature|\w[_-]key)";
 const LONG_VALUE_BYTES: usize = 20;
