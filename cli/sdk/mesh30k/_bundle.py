@@ -60,7 +60,7 @@ class Bundle:
         self._compiled: dict[bytes, set[types.CodeType]] = {}
         # The worker gets a package of its own, because importing the whole SDK would slow down every call.
         self._packages = {"__main__.py": MAIN.encode()}
-        for name in ("_worker.py", "_data.py", "_draws.py", "_main.py", "_messages.py", "_serving.py", "_state.py", "_trace.py"):
+        for name in ("_worker.py", "_data.py", "_draws.py", "_main.py", "_messages.py", "_serving.py", "_state.py", "_trace.py", "_tripwire.py"):
             self._packages[f"mesh30k_worker/{name}"] = Path(__file__).with_name(name).read_bytes()
         # The caller's own files, by the directory from which they are imported and by their path in it.
         self._sources: dict[str, dict[str, bytes]] = {}

@@ -203,7 +203,7 @@ class Executor(concurrent.futures.Executor):
         self._bundle = Bundle(editable_packages(packages["editable"]), [Path(source) for _, source in self._inputs.places])
         self._bundle_lock = threading.Lock()
         # The version of the bundle, the current directory and the script, for which `_layout` is valid.
-        self._layout_key: tuple[int, str, Script | None] | None = None
+        self._layout_key: tuple[int, str, Script | None, tuple[str, ...]] | None = None
         self._layout: Json = {}
         self._initializer: list[Json] = []
         self._initializer_globals: Fingerprints = {}
@@ -282,13 +282,14 @@ class Executor(concurrent.futures.Executor):
 
     def _current_program(self, script: Script | None) -> Json:
         with self._bundle_lock:
-            key = (self._bundle.add_imported_modules(), os.getcwd(), script)
+            tree = self._inputs.current()
+            key = (self._bundle.add_imported_modules(), os.getcwd(), script, self._inputs.placeholders)
             if key != self._layout_key:
                 self._layout = self._lay_out(key[1], script)
                 self._layout_key = key
 
             [inputs, *code] = self._layout["mounts"]
-            return {**self._program, **self._layout, "mounts": [{**self._inputs.current(), **inputs}, *code]}
+            return {**self._program, **self._layout, "mounts": [{**tree, **inputs}, *code]}
 
     def _lay_out(self, current: str, script: Script | None) -> Json:
         """Returns the fields of the program that give a job the caller's paths. The first mount lacks its tree."""
@@ -306,6 +307,7 @@ class Executor(concurrent.futures.Executor):
             "current": current,
             "home": os.path.expanduser("~"),
             "import_path": self._bundle.import_path(root),
+            "placeholders": self._inputs.placeholders,
             "script": script and script.describe(),
         }
         own_files = {f"{WORKER_DIR}/bundle.zip": bundle, f"{WORKER_DIR}/settings": pickle.dumps(settings)}

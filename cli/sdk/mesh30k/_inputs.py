@@ -53,6 +53,8 @@ class Inputs:
             default = path if is_below(path, self.directory) else os.path.basename(path)
             self.places.append((os.path.abspath(name or default), path))
         self._sources = [(place, NamedPath(Path(path))) for place, path in self.places]
+        #: The paths of the placeholders in the latest mount.
+        self.placeholders: tuple[str, ...] = ()
         self._versions: dict[str, object] | None = None
         self._mount: Json = {}
         self._expires_at = 0.0
@@ -72,6 +74,7 @@ class Inputs:
         pause = (time.monotonic() - started_at) * PAUSE_PER_SCAN if len(entries) > ALWAYS_SCANNED_MAX else 0
         if versions != self._versions:
             self._mount = self._uploader.mount("/", entries)
+            self.placeholders = tuple(os.path.join(self.directory, name) for name, it in entries.items() if isinstance(it, Placeholder))
         # The first call always scans again.
         if self._versions is not None:
             self._expires_at = time.monotonic() + pause

@@ -48,6 +48,8 @@ class Ending(enum.IntEnum):
     LAST = 1
     SKIPPED = 2
     TIMED_OUT = 3
+    #: The call may have read a file that was not sent, so it must run alone. The worker skips all further calls.
+    UNSURE = 4
 
 
 class Header(NamedTuple):

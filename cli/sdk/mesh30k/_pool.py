@@ -542,13 +542,13 @@ class WorkerPool:
                 while self._send_next(worker):
                     pass
             if call is not None:
-                self._complete(call, partial(call.read_reply, worker.task.origin(call.name), reply))
+                self._deliver(worker, call, reply)
 
     def _learn(self, worker: Worker, call: Call | None, header: Header) -> None:
         if header.sequence == 1:
             # A host must not get an endless turn by its own claim.
             worker.load_seconds = min(header.load_us / 1e6, time.monotonic() - worker.changed_at)
-        if header.ending == Ending.LAST and worker.stage is Stage.SERVING:
+        if header.ending in (Ending.LAST, Ending.UNSURE) and worker.stage is Stage.SERVING:
             worker.enter(Stage.DRAINING)
         if call is not None and (call.name in self._durations or len(self._durations) < DURATIONS_MAX):
             seconds = header.call_us / 1e6 + OVERHEAD_SECONDS
@@ -567,6 +567,16 @@ class WorkerPool:
                 return False
             worker.enter(Stage.LOST)
             return True
+
+    def _deliver(self, worker: Worker, call: Call, reply: Reply) -> None:
+        if reply.header.ending != Ending.UNSURE:
+            self._complete(call, partial(call.read_reply, worker.task.origin(call.name), reply))
+            return
+        # Each of the queued calls would probably cost a worker too.
+        with self._changed:
+            self._alone.append(call)
+            self._move_to_alone(worker.group, len(worker.group.queue))
+            self._changed.notify_all()
 
     def _complete(self, call: Call, read: Callable[[], object]) -> None:
         try:
@@ -606,7 +616,7 @@ class WorkerPool:
             if header is not None and header.sequence == worker.pipeline.replies + 1:
                 with closing(read_reply(saved.archive, header)) as reply:
                     self._take_head(worker)
-                    self._complete(call, partial(call.read_reply, origin, reply))
+                    self._deliver(worker, call, reply)
 
     def _take_head(self, worker: Worker) -> Call:
         with self._changed:

@@ -33,6 +33,7 @@ from ._messages import (
     Header,
     Segment,
 )
+from ._tripwire import Tripwire
 
 # A worker ends if its executor is silent for this long: between calls, and within a message.
 IDLE_SECONDS_MAX = 10
@@ -46,6 +47,8 @@ TIMED_OUT_CODE = 124
 
 
 class Runner(Protocol):
+    placeholders: list[str]
+
     def run(self, pickled: IO[bytes], loaded: Callable[[], object]) -> dict[str, Any]: ...
 
     def is_unchanged(self) -> bool: ...
@@ -166,6 +169,7 @@ class Server:
         self._raw = Incoming(connection, progress)
         self._incoming = io.BufferedReader(self._raw, BUFFER_BYTES)
         self._flush_c_streams = importlib.import_module("ctypes").CDLL(None).fflush
+        self._tripwire = Tripwire(runner.placeholders)
         self._cache: dict[int, bytes] = {}
         self._sequence = 0
         self._is_skipping = False
@@ -222,7 +226,8 @@ class Server:
         outcome = Chunks()
         self._progress.sequence = self._sequence
         pickled = io.BufferedReader(reader)
-        pickle.dump(self._runner.run(pickled, lambda: times_us.append(clock_us())), outcome, protocol=5)
+        if not self._tripwire.is_tripped():
+            pickle.dump(self._runner.run(pickled, lambda: times_us.append(clock_us())), outcome, protocol=5)
         # A copy that the call has forked must not send a second reply.
         if os.getpid() != pid:
             os._exit(0)
@@ -234,6 +239,10 @@ class Server:
             with suppress(AttributeError, ValueError):
                 stream.flush()
         self._flush_c_streams(None)
+
+        if self._tripwire.is_tripped():
+            self._is_spent = True
+            return Header(Ending.UNSURE, self._sequence, clock_us(), 0, 0, 0, 0, 0), Chunks()
 
         self._is_spent = not self._runner.is_unchanged()
         ending = Ending.LAST if self._is_spent else Ending.DONE

@@ -105,6 +105,7 @@ class Runner:
         current: str,
         home: str,
         import_path: list[str],
+        placeholders: tuple[str, ...],
         script: dict[str, Any] | None,
     ) -> None:
         self._initializer = initializer
@@ -116,6 +117,7 @@ class Runner:
         os.makedirs(self._current, exist_ok=True)
         os.chdir(self._current)
         self._inputs = self._files = list_files(self._root)
+        self.placeholders = [self._on_host(path, root) for path in placeholders]
 
         zipped = f"{sys.path[0]}/{MODULES_DIR}"
         sys.path[1:1] = (self._on_host(path, root) if is_below(path, root) else zipped + path for path in import_path)

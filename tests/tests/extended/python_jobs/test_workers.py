@@ -52,6 +52,15 @@ def wait_until(condition: Callable[[], object]) -> None:
 
 
 class WorkerTest(unittest.TestCase):
+    def test_quick_call_gets_no_result_from_a_file_that_was_not_sent(self) -> None:
+        with tempfile.TemporaryDirectory() as directory:
+            Path(directory, ".env").write_text("secret")
+            Path(directory, "data").write_text("data")
+            with mesh30k.Executor(1, hosts=HOSTS, mounts={directory: "in"}) as pool:
+                self.assertEqual(pool.submit(Path("in/data").read_bytes).result(), b"data")
+                unsent = pool.submit(Path("in/.env").read_bytes)
+                self.assertRaisesRegex(mesh30k.HostMismatch, "in/.env, which was not sent", unsent.result)
+
     def test_calls_in_turn_share_a_worker_that_ends_by_itself(self) -> None:
         def in_turn(_: bytes) -> int:
             return count_calls()
