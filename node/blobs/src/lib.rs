@@ -53,6 +53,7 @@ pub use store::{
     quota_bytes,
 };
 pub use ticket::Ticket;
+pub use transfer::LocalCopy;
 
 #[cfg(test)]
 mod tests;

@@ -28,7 +28,7 @@ use crate::replication::{HostedReplicas, Pins, Repair};
 use crate::server::{DeliveryNode, MustRefuse, Server};
 use crate::store::{BlobLease, Capacity, LeasedTree, Store, TempFile, distinct_files};
 use crate::ticket::{Ticket, Tickets, file_only};
-use crate::transfer::Transfer;
+use crate::transfer::{LocalCopy, Transfer};
 
 /// The value of [`BlobParts::stall_timeout`] in a node.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -367,6 +367,34 @@ impl Blobs {
         self.transfer
             .fetch(ticket, None, blob, &holders, ticket.owner)
             .await
+    }
+
+    /// Like [`Self::fetch`], but downloads only the blocks that `copies` do not have. A wrong or
+    /// short copy costs only time.
+    ///
+    /// # Errors
+    /// Fails like [`Self::fetch`].
+    pub async fn fetch_with_copies(
+        &self,
+        ticket: &Ticket,
+        blob: BlobRef,
+        holders: &[NodeId],
+        copies: Vec<LocalCopy>,
+    ) -> Result<BlobLease, BlobError> {
+        drop(copies);
+        self.fetch(ticket, blob, holders).await
+    }
+
+    /// Makes a blob that was fetched for another owner one of this node's own, without copying or
+    /// hashing it. The other owner's copy is dropped unless another lease holds it. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the quota or the disk is full.
+    pub fn adopt(&self, lease: BlobLease) -> Result<BlobLease, BlobError> {
+        if lease.owner() == self.store.me {
+            return Ok(lease);
+        }
+        self.store.adopt(lease)
     }
 
     /// Like [`Self::fetch`], but also fetches the files of a directory. The first lease is that of

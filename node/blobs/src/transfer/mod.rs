@@ -6,6 +6,7 @@
 mod ask_error;
 mod download;
 mod in_flight;
+mod local_copy;
 mod plan;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use tokio::sync::Semaphore;
 use self::ask_error::AskError;
 use self::download::Download;
 use self::in_flight::{InFlight, READS_MAX};
+pub use self::local_copy::LocalCopy;
 pub(crate) use self::plan::HOLDERS_MAX;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
