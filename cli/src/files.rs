@@ -18,18 +18,21 @@ use crate::render::reserve_stdout;
 /// Creates the directory `name` in the user's cache, and returns its path. Other users cannot enter
 /// it, because images, answers and models may be private.
 pub(crate) fn cache_folder(name: &str) -> Result<PathBuf> {
+    let folder = cache_path(name)?;
+    for dir in folder.parent().into_iter().chain([folder.as_path()]) {
+        create_private(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    }
+    Ok(folder)
+}
+
+/// Returns the path of [`cache_folder`], without creating it.
+pub(crate) fn cache_path(name: &str) -> Result<PathBuf> {
     let cache = env::var_os("XDG_CACHE_HOME")
         .map(PathBuf::from)
         .filter(|path| path.is_absolute());
     let cache = cache.or_else(|| Some(env::home_dir()?.join(".cache")));
     let cache = cache.with_context(|| format!("there is no directory for {name}; set HOME"))?;
-
-    let root = cache.join("mesh30k");
-    let folder = root.join(name);
-    for dir in [&root, &folder] {
-        create_private(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    }
-    Ok(folder)
+    Ok(cache.join("mesh30k").join(name))
 }
 
 /// Gives `dir` mode 0700, also if it already exists.

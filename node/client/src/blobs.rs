@@ -8,8 +8,9 @@
 
 mod directory;
 mod download;
+mod file_cache;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
@@ -28,6 +29,7 @@ use ureq::{AsSendBody, SendBody};
 
 pub use self::directory::{Candidate, Directory, LocalEntry, LocalTree, Selection};
 pub(crate) use self::directory::{is_executable, modified_ns};
+pub use self::file_cache::FileCache;
 use crate::{ApiClient, ClientError, in_parallel};
 
 /// Maximum number of blobs per request that asks which ones the node lacks.
@@ -40,6 +42,14 @@ const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 const BATCHED_BLOB_BYTES_MAX: u64 = 64 << 10;
 /// Maximum total size of the blobs in one batch. JSON encoding can expand each byte to six.
 const BATCH_BYTES_MAX: u64 = BATCH_BODY_BYTES_MAX as u64 / 8;
+
+/// The entries of a [`LocalTree`] with their contents.
+#[derive(Debug, Default)]
+pub struct HashedTree {
+    pub entries: BTreeMap<String, TimedEntry>,
+    /// The names of the files whose local path is a symbolic link.
+    pub followed: BTreeSet<String>,
+}
 
 impl ApiClient {
     /// Stores `bytes` on the node.
@@ -83,27 +93,30 @@ impl ApiClient {
         &self,
         tree: &LocalTree,
     ) -> Result<BTreeMap<String, TreeEntry>, ClientError> {
-        self.put_timed_blob_files(tree).map(without_times)
+        self.put_timed_blob_files(tree, &FileCache::default())
+            .map(without_times)
     }
 
-    /// Like [`Self::put_blob_files`], but also returns the modification times.
+    /// Like [`Self::put_blob_files`], but also returns the modification times. It reads a file only
+    /// if `cache` or the node lacks it.
     ///
     /// # Errors
     /// Same as [`Self::put_blob_file`].
     pub fn put_timed_blob_files(
         &self,
         tree: &LocalTree,
-    ) -> Result<BTreeMap<String, TimedEntry>, ClientError> {
-        let entries = hash_entries(tree)?;
-        let files =
-            tree.values()
-                .zip(entries.values())
-                .filter_map(|(local, (entry, _))| match local {
-                    LocalEntry::File(path) => Some((entry.content()?, path.as_path())),
-                    LocalEntry::Directory { .. } | LocalEntry::Link { .. } => None,
-                });
+        cache: &FileCache,
+    ) -> Result<HashedTree, ClientError> {
+        let hashed = hash_entries(tree, cache)?;
+        let files = tree
+            .values()
+            .zip(hashed.entries.values())
+            .filter_map(|(local, (entry, _))| match local {
+                LocalEntry::File(path) => Some((entry.content()?, path.as_path())),
+                LocalEntry::Directory { .. } | LocalEntry::Link { .. } => None,
+            });
         self.put_files(&files.collect())?;
-        Ok(entries)
+        Ok(hashed)
     }
 
     /// Stores everything that `reader` returns. The hash is not known in advance, so the upload is
@@ -125,7 +138,7 @@ impl ApiClient {
         if !metadata.is_file() && !metadata.is_dir() {
             return self.put_blob_stream(&mut file);
         }
-        let blob = hash_file(file).map_err(file_error(path))?;
+        let blob = hash_file(&file).map_err(file_error(path))?;
         self.put_files(&BTreeMap::from([(blob, path)]))
             .map(|()| blob)
     }
@@ -344,7 +357,8 @@ impl ApiClient {
 /// # Errors
 /// Fails if a file cannot be read.
 pub fn directory_ref(dir: &Path, files: &LocalTree) -> Result<BlobRef, ClientError> {
-    let tree = Tree::new(without_times(hash_entries(files)?)).map_err(file_error(dir))?;
+    let hashed = hash_entries(files, &FileCache::default())?;
+    let tree = Tree::new(without_times(hashed)).map_err(file_error(dir))?;
     Ok(BlobRef::of(&tree.to_bytes()))
 }
 
@@ -354,7 +368,7 @@ pub fn directory_ref(dir: &Path, files: &LocalTree) -> Result<BlobRef, ClientErr
 /// Fails if it cannot be read.
 pub fn blob_ref(path: &Path) -> Result<BlobRef, ClientError> {
     File::open(path)
-        .and_then(hash_file)
+        .and_then(|file| hash_file(&file))
         .map_err(file_error(path))
 }
 
@@ -401,20 +415,31 @@ fn check_unchanged(path: &Path, hashed: BlobRef, sent: BlobRef) -> Result<(), Cl
     }
 }
 
-fn without_times(entries: BTreeMap<String, TimedEntry>) -> BTreeMap<String, TreeEntry> {
-    entries
+fn without_times(hashed: HashedTree) -> BTreeMap<String, TreeEntry> {
+    hashed
+        .entries
         .into_iter()
         .map(|(name, (entry, _))| (name, entry))
         .collect()
 }
 
-fn hash_entries(tree: &LocalTree) -> Result<BTreeMap<String, TimedEntry>, ClientError> {
-    tree.iter()
-        .map(|(name, entry)| Ok((name.clone(), entry.hash()?)))
-        .collect()
+fn hash_entries(tree: &LocalTree, cache: &FileCache) -> Result<HashedTree, ClientError> {
+    let mut entries = Vec::with_capacity(tree.len());
+    let mut followed = BTreeSet::new();
+    for (name, local) in tree {
+        let (entry, is_followed) = local.hash(cache)?;
+        entries.push((name.clone(), entry));
+        if is_followed {
+            followed.insert(name.clone());
+        }
+    }
+    Ok(HashedTree {
+        entries: BTreeMap::from_iter(entries),
+        followed,
+    })
 }
 
-fn hash_file(file: File) -> io::Result<BlobRef> {
+fn hash_file(file: &File) -> io::Result<BlobRef> {
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader(file)?;
     Ok(BlobRef {

@@ -109,6 +109,11 @@ async fn evict(
         ));
     }
     let blobs = blobs(&state)?;
+    state
+        .member()?
+        .tasks
+        .machine()
+        .remove_projects_of(request.node);
     let before = blocking(move || blobs.remove_foreign(request.node)).await?;
     Ok(Json(EvictedBlobs {
         freed_bytes: before.cached_bytes,

@@ -10,6 +10,7 @@ mod live_runs;
 mod load;
 mod model_reservation;
 mod native;
+mod projects;
 mod reservations;
 mod rights;
 mod token_jobs;
@@ -367,7 +368,12 @@ impl Executor {
             work.trees()
                 .map(|tree| blobs.fetch_shared_tree(ticket, tree, &holders)),
         );
-        let (files, trees) = tokio::try_join!(files, trees)?;
+        let fetched = tokio::try_join!(files, trees);
+        // The blob store cannot evict kept projects. The host tries a failed fetch again.
+        if let Err(BlobError::DiskFull | BlobError::DiskTooSmall { .. }) = &fetched {
+            self.services.native.remove_projects().await;
+        }
+        let (files, trees) = fetched?;
         Ok(Inputs {
             requester: ticket.owner,
             files,
@@ -413,12 +419,22 @@ impl Executor {
         let blobs = self.services.blobs.clone();
         let owner = inputs.requester;
         let trees = inputs.trees.clone();
-        Arc::new(move |hash| {
-            let root = trees
-                .iter()
-                .map(|tree| tree.root().blob())
-                .find(|root| root.hash == *hash);
-            let (listing, leases) = blobs.tree(owner, &root.ok_or(BlobError::Missing(*hash))?)?;
+        Arc::new(move |hash, wanted| {
+            let tree = trees.iter().find(|tree| tree.root().blob().hash == *hash);
+            let tree = tree.ok_or(BlobError::Missing(*hash))?;
+            let (listing, leases) = match wanted {
+                None => blobs.tree(owner, &tree.root().blob())?,
+                Some(files) => {
+                    let leases = files.iter().map(|file| {
+                        let lease = tree.find(&file.hash).and_then(|_| blobs.get(owner, file));
+                        lease.ok_or(BlobError::Missing(file.hash))
+                    });
+                    (
+                        blobs.listing(tree.root())?,
+                        leases.collect::<Result<_, _>>()?,
+                    )
+                }
+            };
             Ok(InputTree {
                 listing,
                 files: paths_of(leases.iter()),

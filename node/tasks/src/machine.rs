@@ -9,6 +9,7 @@ use mesh30k_api::data_sets::{AddedDataSet, DataSet, RemovedDataSet};
 use mesh30k_api::diagnosis::{Finding, FindingKind, Severity};
 use mesh30k_api::jobs::{JobList, StoppedJobs, UncollectedResults};
 use mesh30k_api::resources::{OfferState, ResourceOffer};
+use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
@@ -121,6 +122,11 @@ impl Machine {
         let DataSet { name, dir } = self.executor.data_sets.remove(name).await?;
         let ended = self.executor.end_withdrawn_jobs();
         Ok(RemovedDataSet { name, dir, ended })
+    }
+
+    /// Deletes the files that this machine keeps of the projects of another node.
+    pub fn remove_projects_of(&self, node: NodeId) {
+        self.executor.trim_projects(Some(node));
     }
 
     /// Returns the most that a model can ever get here.

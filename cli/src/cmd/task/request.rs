@@ -35,7 +35,7 @@ use super::forward::{Listeners, PortMapping};
 use super::input::array::Array;
 use super::input::source::{Kind, Restriction, Source, native_hint};
 use super::input::template::{CommandLine, Placeholder};
-use super::input::tree::{MountArg, Root};
+use super::input::tree::{MountArg, Root, hashes};
 use super::input::{Division, Input, Renewal, hazards};
 use super::record::origin::Sending;
 use super::{lookup, via};
@@ -322,11 +322,12 @@ impl Request {
         let output_dir = self.checked_output_dir()?;
         let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
 
-        let selection = self.input.selection(
+        let mut selection = self.input.selection(
             self.job.project || !self.job.mount.is_empty(),
             canonical_output,
         )?;
         let root = Root::find(self.job.project)?;
+        selection.cache = hashes::load(&root.top);
         let mut decisions = self.job.decisions()?;
         decisions.excluded.extend(earlier_rows);
         if root.is_project {
@@ -447,6 +448,7 @@ impl Request {
             };
             spec.options.origin = Some(Box::new(sending.store(&client, &spec)?));
         }
+        hashes::save(&root.top, &selection.cache);
 
         spec.check()?;
         host_paths::check(&client, &mut spec, mounts.outer_paths())?;

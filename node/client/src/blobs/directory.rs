@@ -5,9 +5,12 @@ use std::fs::{self, DirEntry, File, Metadata};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use mesh30k_types::blob::{TREE_BYTES_MAX, TimedEntry, TreeEntry, check_path, is_inner_link};
+use mesh30k_platform::files::version::FileVersion;
+use mesh30k_types::blob::{
+    BlobRef, TREE_BYTES_MAX, TimedEntry, TreeEntry, check_path, is_inner_link,
+};
 
-use super::{file_error, hash_file};
+use super::{FileCache, file_error, hash_file};
 use crate::ClientError;
 
 /// The most that an entry adds to a listing besides its path, in bytes.
@@ -31,6 +34,8 @@ pub struct Selection {
     pub follows_links: bool,
     /// The canonical paths of entries to leave out.
     pub excluded: Vec<PathBuf>,
+    /// For the rules that depend on the content of a file.
+    pub cache: FileCache,
 }
 
 /// A directory entry that is passed to a filter. A link that will be stored as a copy is passed
@@ -43,6 +48,8 @@ pub struct Candidate<'a> {
     /// The canonical path of the listed directory.
     pub root: &'a Path,
     pub is_dir: bool,
+    /// The metadata of `location` itself, unless it cannot be read.
+    pub metadata: Option<&'a Metadata>,
 }
 
 /// A local file, directory or symbolic link. Times are in nanoseconds since 1970.
@@ -101,31 +108,46 @@ impl Directory {
 }
 
 impl LocalEntry {
-    pub(super) fn hash(&self) -> Result<TimedEntry, ClientError> {
-        match self {
-            Self::File(path) => hash_one_version(path),
-            Self::Directory { modified_ns } => Ok((TreeEntry::Directory, *modified_ns)),
+    /// Also returns whether this is a file whose path is a symbolic link.
+    pub(super) fn hash(&self, cache: &FileCache) -> Result<(TimedEntry, bool), ClientError> {
+        let entry = match self {
+            Self::File(path) => return hash_unless_cached(path, cache),
+            Self::Directory { modified_ns } => (TreeEntry::Directory, *modified_ns),
             Self::Link {
                 target,
                 modified_ns,
-            } => Ok((TreeEntry::Link(target.clone()), Some(*modified_ns))),
-        }
+            } => (TreeEntry::Link(target.clone()), Some(*modified_ns)),
+        };
+        Ok((entry, false))
     }
+}
+
+fn hash_unless_cached(path: &Path, cache: &FileCache) -> Result<(TimedEntry, bool), ClientError> {
+    let mut metadata = path.symlink_metadata().map_err(file_error(path))?;
+    let is_link = metadata.is_symlink();
+    if is_link {
+        metadata = path.metadata().map_err(file_error(path))?;
+    }
+
+    let (content, metadata) = match cache.content(&metadata) {
+        Some(content) => (content, metadata),
+        None => hash_one_version(path, cache)?,
+    };
+    let entry = TreeEntry::of_file(content, is_executable(&metadata));
+    Ok(((entry, Some(modified_ns(&metadata))), is_link))
 }
 
 /// Hashes a file, retrying if it is modified meanwhile. The upload later checks the content against
 /// this hash.
-fn hash_one_version(path: &Path) -> Result<TimedEntry, ClientError> {
-    let version = |file: &Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
+fn hash_one_version(path: &Path, cache: &FileCache) -> Result<(BlobRef, Metadata), ClientError> {
     for _ in 0..READ_ATTEMPTS {
         let file = File::open(path).map_err(file_error(path))?;
         let before = file.metadata().map_err(file_error(path))?;
-        let content = hash_file(file).map_err(file_error(path))?;
-        if version(&before) == version(&path.metadata().map_err(file_error(path))?) {
-            return Ok((
-                TreeEntry::of_file(content, is_executable(&before)),
-                Some(modified_ns(&before)),
-            ));
+        let content = cache.learn(&file, &before, hash_file);
+        let content = content.map_err(file_error(path))?;
+        let after = path.metadata().map_err(file_error(path))?;
+        if FileVersion::of(&before) == FileVersion::of(&after) {
+            return Ok((content, before));
         }
     }
 
@@ -192,11 +214,9 @@ impl Walk<'_> {
     fn add(&mut self, child: &DirEntry, parent: &Path, prefix: &str) -> Result<(), ClientError> {
         let path = child.path();
         let mut location = parent.join(child.file_name());
-        if !self.accepts(
-            &path,
-            &location,
-            child.file_type().map_err(file_error(&path))?.is_dir(),
-        ) {
+        let is_dir = child.file_type().map_err(file_error(&path))?.is_dir();
+        let metadata = child.metadata();
+        if !self.accepts(&path, &location, is_dir, metadata.as_ref().ok()) {
             return Ok(());
         }
 
@@ -214,7 +234,7 @@ impl Walk<'_> {
                 0
             };
 
-        let mut metadata = child.metadata().map_err(file_error(&path))?;
+        let mut metadata = metadata.map_err(file_error(&path))?;
         if metadata.is_symlink() {
             if let Some(target) = self.preserved_link_target(&location, &name) {
                 self.listing_bytes += target.len();
@@ -230,7 +250,7 @@ impl Walk<'_> {
 
             location = self.follow(&path)?;
             metadata = location.metadata().map_err(file_error(&path))?;
-            if !self.accepts(&path, &location, metadata.is_dir()) {
+            if !self.accepts(&path, &location, metadata.is_dir(), Some(&metadata)) {
                 return Ok(());
             }
         }
@@ -263,12 +283,19 @@ impl Walk<'_> {
         Ok(())
     }
 
-    fn accepts(&mut self, path: &Path, location: &Path, is_dir: bool) -> bool {
+    fn accepts(
+        &mut self,
+        path: &Path,
+        location: &Path,
+        is_dir: bool,
+        metadata: Option<&Metadata>,
+    ) -> bool {
         (self.filter)(&Candidate {
             path,
             location,
             root: self.root,
             is_dir,
+            metadata,
         })
     }
 
@@ -337,9 +364,12 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt as _, symlink};
     use std::os::unix::net::UnixListener;
 
-    use mesh30k_types::blob::BlobRef;
-
     use super::*;
+
+    fn hashed(local: &LocalEntry) -> TreeEntry {
+        let ((entry, _), _) = local.hash(&FileCache::default()).unwrap();
+        entry
+    }
 
     fn with_files(names: &[&str]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
@@ -412,7 +442,7 @@ mod tests {
             )
             .unwrap();
             assert_eq!(
-                found.entries["a/link"].hash().unwrap().0,
+                hashed(&found.entries["a/link"]),
                 TreeEntry::Link(expected.to_owned())
             );
             fs::remove_file(dir.path().join("a/link")).unwrap();
@@ -425,7 +455,7 @@ mod tests {
         let path = dir.path().join("script");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
         assert_eq!(
-            LocalEntry::File(path).hash().unwrap().0,
+            hashed(&LocalEntry::File(path)),
             TreeEntry::Executable(BlobRef::of(b""))
         );
     }
@@ -442,7 +472,7 @@ mod tests {
         let entries: Vec<_> = found
             .entries
             .iter()
-            .map(|(name, entry)| (name.as_str(), entry.hash().unwrap().0))
+            .map(|(name, entry)| (name.as_str(), hashed(entry)))
             .collect();
         assert_eq!(
             entries,

@@ -1,16 +1,18 @@
 //! The kinds of files that stay on this machine even in a directory that is sent: likely secrets,
 //! caches, and the state of local tools.
 
-use std::fs;
+use std::fs::Metadata;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use mesh30k_ledger::types::Hash;
 use mesh30k_platform::files::confined::is_hidden;
 use mesh30k_platform::files::secret_names::has_secret_name;
+use mesh30k_types::blob::BlobRef;
 use regex::bytes::Regex;
 
 use super::Reason;
-use crate::blobs::Candidate;
+use crate::blobs::{Candidate, FileCache};
 
 /// What no program misses.
 const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store \
@@ -31,18 +33,19 @@ const KEY_PATTERN: &str = r"-----BEGIN[A-Z0-9 ]* PRIVATE KEY[A-Z ]*-----(\r?\n[A
 
 /// `None` if the pattern is invalid, which a test rules out.
 static PRIVATE_KEY: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(KEY_PATTERN).ok());
+static KEY_QUESTION: LazyLock<Hash> = LazyLock::new(|| Hash::of(KEY_PATTERN.as_bytes()));
 static HOME: LazyLock<Option<PathBuf>> =
     LazyLock::new(|| std::env::home_dir()?.canonicalize().ok());
 
 /// Returns why an entry stays, whatever git says about it. The user has chosen the directory
 /// `chosen` and its parents.
-pub(super) fn reason(entry: &Candidate<'_>, chosen: &Path) -> Option<Reason> {
+pub(super) fn reason(entry: &Candidate<'_>, chosen: &Path, cache: &FileCache) -> Option<Reason> {
     let path = entry.location;
     if let Some(reason) = local_state(path, entry.is_dir) {
         Some(reason)
     } else if path.ends_with(REPOSITORY) {
         Some(Reason::Repository)
-    } else if !is_secret(path, chosen) {
+    } else if !is_in_secret(path, chosen) && !has_private_key(path, entry.metadata, cache) {
         None
     } else if chosen.ends_with(REPOSITORY) {
         // Git reads its configuration, but works without it.
@@ -54,7 +57,13 @@ pub(super) fn reason(entry: &Candidate<'_>, chosen: &Path) -> Option<Reason> {
 
 /// Returns whether `path` is a cache or the state of a tool, and which.
 pub(super) fn local_state(path: &Path, is_dir: bool) -> Option<Reason> {
-    let is_among = |names: &str| names.split(' ').any(|name| path.ends_with(name));
+    let own = path.file_name().unwrap_or_default().as_encoded_bytes();
+    let is_among = |names: &str| {
+        names
+            .as_bytes()
+            .split(|byte| *byte == b' ')
+            .any(|name| name == own)
+    };
     if is_among(TOOL_DIRS) || is_dir && is_environment(path) {
         Some(Reason::Tool)
     } else if is_among(CACHES) || is_among(RECORDS_DIR) || is_dir && path.join(CACHE_TAG).is_file()
@@ -84,13 +93,18 @@ pub fn first_omitted(path: &Path, root: &Path) -> Option<(PathBuf, Reason)> {
         .take_while(|it| !root.starts_with(it))
         .collect();
     below_root.into_iter().rev().find_map(|location| {
+        let metadata = location.symlink_metadata().ok();
         let entry = Candidate {
             path: location,
             location,
             root,
             is_dir: location != path,
+            metadata: metadata.as_ref(),
         };
-        Some((location.to_owned(), reason(&entry, root)?))
+        Some((
+            location.to_owned(),
+            reason(&entry, root, &FileCache::default())?,
+        ))
     })
 }
 
@@ -102,10 +116,27 @@ pub fn is_environment(dir: &Path) -> bool {
 /// Returns whether the absolute `path` looks like a secret, or lies in one. The user has chosen
 /// `root` and its parents.
 pub fn is_secret(path: &Path, root: &Path) -> bool {
+    is_in_secret(path, root)
+        || has_private_key(
+            path,
+            path.symlink_metadata().ok().as_ref(),
+            &FileCache::default(),
+        )
+}
+
+/// Like [`is_secret`], for a file with this `content`. It reads the file only if `cache` does not
+/// know that content.
+pub fn is_secret_content(path: &Path, root: &Path, content: BlobRef, cache: &FileCache) -> bool {
+    match cache.recall(*KEY_QUESTION, content.hash) {
+        Some(key) => !key.is_empty() || is_in_secret(path, root),
+        None => is_secret(path, root),
+    }
+}
+
+fn is_in_secret(path: &Path, root: &Path) -> bool {
     path.ancestors()
         .take_while(|path| !root.starts_with(path))
         .any(|path| has_secret_name(path) || is_setting(path, root))
-        || has_private_key(path)
 }
 
 /// Programs keep logins under too many names among the hidden entries of the home directory.
@@ -116,20 +147,23 @@ fn is_setting(path: &Path, root: &Path) -> bool {
 }
 
 /// Recognises PEM keys and the key files of cloud service accounts, which can have any name.
-fn has_private_key(path: &Path) -> bool {
-    let is_small = path
-        .symlink_metadata()
-        .is_ok_and(|file| file.is_file() && file.len() <= KEY_BYTES_MAX);
-    is_small
-        && fs::read(path).is_ok_and(|content| {
-            PRIVATE_KEY
-                .as_ref()
-                .is_none_or(|key| key.is_match(&content))
-        })
+fn has_private_key(path: &Path, metadata: Option<&Metadata>, cache: &FileCache) -> bool {
+    let Some(metadata) = metadata.filter(|file| file.is_file() && file.len() <= KEY_BYTES_MAX)
+    else {
+        return false;
+    };
+    // The answer is empty if there is no key.
+    let answer = cache.examine(path, metadata, *KEY_QUESTION, |content| {
+        let has_key = PRIVATE_KEY.as_ref().is_none_or(|key| key.is_match(content));
+        Vec::from_iter(has_key.then_some(1))
+    });
+    answer.is_ok_and(|key| !key.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

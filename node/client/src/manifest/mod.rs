@@ -22,10 +22,12 @@ use serde::{Deserialize, Serialize};
 
 use self::git::Git;
 pub use self::git::{ignored_files, repository_top};
-pub use self::kinds::{RECORDS_DIR, first_omitted, is_environment, is_local_state, is_secret};
+pub use self::kinds::{
+    RECORDS_DIR, first_omitted, is_environment, is_local_state, is_secret, is_secret_content,
+};
 pub use self::placeholders::{Omitted, Placeholder, Placeholders, TooManyPlaceholders};
 use crate::ClientError;
-use crate::blobs::{Candidate, Directory, LocalTree, Selection, file_error};
+use crate::blobs::{Candidate, Directory, FileCache, LocalTree, Selection, file_error};
 
 /// Why a path stays on this machine.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -125,6 +127,7 @@ impl Manifest {
         let mut rule = Rule {
             decisions,
             git: Git::new(&root),
+            cache: &selection.cache,
         };
         let relative = |path: &Path| path.strip_prefix(dir).unwrap_or(path).to_owned();
 
@@ -183,6 +186,7 @@ fn has_below(paths: &BTreeSet<PathBuf>, dir: &Path) -> bool {
 struct Rule<'a> {
     decisions: &'a Decisions,
     git: Git,
+    cache: &'a FileCache,
 }
 
 impl Rule<'_> {
@@ -207,7 +211,7 @@ impl Rule<'_> {
     fn undecided(&mut self, entry: &Candidate<'_>, scope: Scope) -> Option<Reason> {
         let approved = self.decisions.approved_parent(entry);
         let is_tracked = scope == Scope::Project && self.git.tracks(entry.location);
-        match kinds::reason(entry, approved.unwrap_or(entry.root)) {
+        match kinds::reason(entry, approved.unwrap_or(entry.root), self.cache) {
             Some(Reason::Cache | Reason::Tool) if is_tracked => return None,
             Some(reason) => return Some(reason),
             None => {}

@@ -11,13 +11,14 @@
 //! Use [`set_aside`] for data that cannot be read, instead of deleting or replacing it.
 //!
 //! Use a [`confined`] directory for untrusted paths. [`project`] says which directories another
-//! machine's files may enter.
+//! machine's files may enter, and [`version`] whether a file has changed.
 
 mod aside;
 pub mod confined;
 pub mod project;
 pub mod secret_names;
 pub mod spare;
+pub mod version;
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -82,6 +83,16 @@ impl AtomicFile {
         self.file().sync_all()?;
         self.temporary.persist(&self.path)?;
         File::open(directory_of(&self.path))?.sync_all()
+    }
+
+    /// Like [`Self::replace`], but does not wait for the disk. A power loss may damage the file, so
+    /// use it only for a cache with a checksum.
+    ///
+    /// # Errors
+    /// The file cannot be renamed.
+    pub fn replace_unsynced(self) -> io::Result<()> {
+        self.temporary.persist(&self.path)?;
+        Ok(())
     }
 
     /// Completes the file, unless a file of that name exists.

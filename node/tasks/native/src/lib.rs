@@ -3,7 +3,8 @@
 //! A [`Runner`] keeps a pool of helper processes, one for each running part, and reuses them. A
 //! helper builds a sandbox, puts the inputs in place, has the sandbox's init process start the
 //! program, enforces its limits and writes the output archive. It then resets the sandbox, and
-//! keeps it for a few seconds for the next part of the same task. The node itself never forks, and
+//! keeps it for a few seconds for the next part of the same task. After a task of a project, it
+//! keeps the unchanged inputs for the next task of that project. The node itself never forks, and
 //! never walks a directory in which a job is running.
 //!
 //! ```text
@@ -15,7 +16,7 @@
 //!   its pipe closes. So dropping a run and killing the node take the same path. If the helper
 //!   itself is killed, its parent, a guard process, does the same.
 //! - A sandbox never serves two tasks, and a part finds nothing that an earlier one has left or
-//!   changed.
+//!   changed. Kept inputs never serve two submitters.
 //! - The helper reads the outputs only after the last process has died, so a job cannot swap a file
 //!   for a link.
 //! - A job never holds a writable path or a descriptor that leads to a file in the blob store.
@@ -62,6 +63,7 @@ pub use grants::{Grants, SocketCall, SocketSource};
 pub use live_files::{FileQueries, LiveFiles};
 pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use part_dir::remove_tree;
+pub use pool::Submitter;
 pub use portal::{Dial, Portal, RunningShell};
 pub use protocol::{
     ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, HostLink, InputTree, NativeExecution, RunUsage,

@@ -2,18 +2,21 @@
 //! helpers are reused.
 //!
 //! An idle helper keeps its last sandbox for a moment, so a part prefers a helper that has just
-//! served its task.
+//! served its task. A helper that has the files of a project stays idle for much longer, and serves
+//! only that project.
 #![expect(
     clippy::disallowed_methods,
     reason = "this crate is below the node's runtime, and its tasks only clean up"
 )]
+
+mod projects;
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path;
+use std::path::{self, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -21,6 +24,7 @@ use std::time::Duration;
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::descriptors;
 use mesh30k_platform::launch::{BootTimeUs, Progress};
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::LogStream;
 use parking_lot::Mutex;
@@ -31,17 +35,19 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
+use self::projects::KeptProject;
+pub use self::projects::Submitter;
 use crate::live_files::{FileQueries, Responder};
 use crate::part_dir::{PartDir, log_path};
 use crate::portal::Portal;
 use crate::protocol::{
-    Features, HostPath, Launch, NativeExecution, ProcessTree, Reply, Request, RunUsage, SentTree,
-    TreeSource, frame, receive,
+    Features, Footprint, HostPath, Launch, NativeExecution, ProcessTree, Reply, Request, RunUsage,
+    SentTree, TreeSource, frame, receive,
 };
 use crate::snapshot::SnapshotNews;
 use crate::{DELEGATED_VARIABLE, suspend};
 
-/// A helper exits after it has been idle for one to two times this long.
+/// A helper without the files of a project exits after it has been idle for one to two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Up to this many idle helpers stay reserved for their tasks, so that alternating tasks keep their
 /// sandboxes.
@@ -58,6 +64,10 @@ pub(crate) type WriteLease = watch::Receiver<()>;
 
 pub(crate) struct HelperPool {
     command: Vec<OsString>,
+    /// The directory of the sandboxes, and the space that they leave free on its disk.
+    dir: PathBuf,
+    disk_reserve_bytes: u64,
+    /// In the order in which they became idle.
     idle: Arc<Mutex<Vec<Helper>>>,
     /// The most recent tasks whose helper was reassigned to another task.
     evicted: Mutex<VecDeque<Hash>>,
@@ -76,6 +86,8 @@ pub(crate) struct Controls {
     pub(crate) file_queries: FileQueries,
     pub(crate) portal: Portal,
     pub(crate) lease: Option<WriteLease>,
+    /// Required if the launch has a project.
+    pub(crate) submitter: Option<Submitter>,
 }
 
 impl Default for Controls {
@@ -89,7 +101,8 @@ impl Default for Controls {
             file_queries: FileQueries::default(),
             portal: Portal::default(),
             lease: None,
-            trees: Arc::new(|_| Err(Failure::internal("this program has no mounts"))),
+            submitter: None,
+            trees: Arc::new(|_, _| Err(Failure::internal("this program has no mounts"))),
         }
     }
 }
@@ -122,19 +135,22 @@ struct Helper {
     dir: Option<HostPath>,
     /// The task of its last part.
     task: Option<Hash>,
+    project: Option<KeptProject>,
 }
 
 impl HelperPool {
-    pub(crate) fn new(command: Vec<OsString>) -> Self {
+    pub(crate) fn new(command: Vec<OsString>, dir: PathBuf, disk_reserve_bytes: u64) -> Self {
         Self {
             command,
+            dir,
+            disk_reserve_bytes,
             idle: Arc::default(),
             evicted: Mutex::default(),
         }
     }
 
     pub(crate) async fn inspect(&self) -> io::Result<Features> {
-        let mut helper = self.take(false, None)?;
+        let mut helper = self.take(false, None, None)?;
         helper
             .requests
             .write_all(&frame(&Request::Inspect)?)
@@ -160,14 +176,19 @@ impl HelperPool {
         // With the lowest priority, a held part could miss its start by seconds. So it gets a
         // helper with normal priority, which lowers that after the start.
         let mut helper = self
-            .take(launch.is_foreign && !launch.is_held, launch.task)
+            .take(
+                launch.is_foreign && !launch.is_held,
+                launch.task,
+                launch.project,
+            )
             .map_err(broken)?;
         helper.is_foreign = launch.is_foreign;
         helper.task = launch.task;
+        helper.project = None;
         launch.dir = helper.dir.get_or_insert(launch.dir).clone();
         *helper.lease.lock() = controls.lease.take();
 
-        match helper.exchange(&launch, &mut controls).await {
+        match helper.exchange(&launch, &mut controls, self).await {
             Ok(outcome) => {
                 *helper.lease.lock() = None;
                 // After a failure, the helper's directory may be unusable.
@@ -186,40 +207,119 @@ impl HelperPool {
         }
     }
 
-    fn take(&self, is_foreign: bool, task: Option<Hash>) -> io::Result<Helper> {
+    fn take(
+        &self,
+        is_foreign: bool,
+        task: Option<Hash>,
+        project: Option<Hash>,
+    ) -> io::Result<Helper> {
+        let now = Instant::now();
         let mut idle = self.idle.lock();
         idle.retain(|helper| !helper.reaper.is_finished());
 
-        // Prefer a helper that has run this task, because it can reuse its sandbox.
-        let last_of = |task| {
-            idle.iter()
-                .rposition(|helper| helper.is_foreign == is_foreign && helper.task == task)
+        // Take over another task's helper only if tasks do not keep evicting each other.
+        let mut evicted = self.evicted.lock();
+        let recent = idle
+            .iter()
+            .filter(|helper| helper.project.is_none_or(|kept| kept.has_sandbox(now)));
+        let is_alternating = task.is_some_and(|task| evicted.contains(&task))
+            && recent.count() < RESERVED_HELPERS_MAX;
+
+        // Prefer a helper that can reuse its sandbox, and then one that can reuse its files.
+        let rank = |helper: &Helper| match helper.project {
+            _ if helper.is_foreign != is_foreign => None,
+            _ if helper.task == task => Some(3),
+            None if helper.task.is_none() => Some(1),
+            _ if is_alternating => None,
+            Some(kept) => (Some(kept.key) == project).then_some(2),
+            None => Some(0),
         };
-        if let Some(index) = last_of(task).or_else(|| last_of(None)) {
-            return Ok(idle.remove(index));
+        let ranked = idle.iter().enumerate();
+        let best = ranked
+            .filter_map(|(index, helper)| Some((rank(helper)?, index)))
+            .max();
+
+        let Some((_, index)) = best else {
+            // Bound the number of processes even between two trims.
+            let mut keepers = (0..)
+                .zip(&*idle)
+                .filter(|(_, helper)| helper.project.is_some());
+            if let Some((oldest, _)) = keepers.next()
+                && keepers.count() >= projects::COPIES_MAX
+            {
+                idle.remove(oldest);
+            }
+            drop((idle, evicted));
+            return self.spawn(is_foreign);
+        };
+        let helper = idle.remove(index);
+        if let Some(other) = helper.task.filter(|other| Some(*other) != task) {
+            evicted.push_front(other);
+            evicted.truncate(RESERVED_HELPERS_MAX);
+        }
+        Ok(helper)
+    }
+
+    /// Evicts the kept projects of the submitters that `is_allowed` refuses, and then those that
+    /// exceed a limit.
+    pub(crate) fn trim_projects(&self, quota_bytes: u64, is_allowed: impl Fn(Submitter) -> bool) {
+        // The lock is not held while `is_allowed` reads the ledger, or the disk is asked.
+        let mut kept = self.kept_projects();
+        if kept.is_empty() {
+            return;
+        }
+        let mut victims = Vec::from_iter(kept.extract_if(.., |(_, it)| !is_allowed(it.submitter)));
+
+        let spare = projects::spare_room(&self.dir, self.disk_reserve_bytes);
+        let newest_first = Vec::from_iter(kept.iter().map(|(_, project)| *project));
+        let verdicts = projects::survivors(&newest_first, quota_bytes, spare, Instant::now());
+        for (project, stays) in kept.into_iter().zip(verdicts) {
+            if !stays {
+                victims.push(project);
+            }
         }
 
-        // Otherwise, take over another task's helper, unless tasks keep evicting each other.
-        let mut evicted = self.evicted.lock();
-        let is_alternating =
-            task.is_some_and(|task| evicted.contains(&task)) && idle.len() < RESERVED_HELPERS_MAX;
-        match idle
-            .iter()
-            .rposition(|helper| helper.is_foreign == is_foreign)
-        {
-            Some(index) if !is_alternating => {
-                let helper = idle.remove(index);
-                if let Some(task) = helper.task {
-                    evicted.push_front(task);
-                    evicted.truncate(RESERVED_HELPERS_MAX);
-                }
-                Ok(helper)
-            }
-            _ => {
-                drop((idle, evicted));
-                self.spawn(is_foreign)
-            }
+        for (pid, project) in victims {
+            tracing::debug!(requester = %project.submitter.0, bytes = project.footprint.bytes, "deleting the kept files of a project");
+            // A helper that has run a part meanwhile is judged again by the next trim.
+            self.idle.lock().retain(|helper| {
+                helper.pid != pid
+                    || helper
+                        .project
+                        .is_none_or(|it| it.used_at != project.used_at)
+            });
         }
+    }
+
+    /// Deletes all kept projects if the disk cannot take `bytes` more, and waits until they are gone.
+    pub(crate) async fn make_room(&self, bytes: u64) {
+        if self.kept_projects().is_empty()
+            || projects::spare_room(&self.dir, self.disk_reserve_bytes).bytes >= bytes
+        {
+            return;
+        }
+        tracing::debug!(
+            bytes,
+            "deleting all kept projects, because the disk needs room"
+        );
+        let exits: Vec<_> = self
+            .idle
+            .lock()
+            .extract_if(.., |helper| helper.project.is_some())
+            .map(|helper| helper.reaper)
+            .collect();
+        for exit in exits {
+            drop(exit.await);
+        }
+    }
+
+    /// Returns the kept projects, newest first, each with the process id of its helper.
+    fn kept_projects(&self) -> Vec<(Option<u32>, KeptProject)> {
+        let idle = self.idle.lock();
+        let newest_first = idle.iter().rev();
+        newest_first
+            .filter_map(|helper| Some((helper.pid, helper.project?)))
+            .collect()
     }
 
     fn spawn(&self, is_foreign: bool) -> io::Result<Helper> {
@@ -268,6 +368,7 @@ impl HelperPool {
             was_used: true,
             dir: None,
             task: None,
+            project: None,
         })
     }
 }
@@ -278,6 +379,7 @@ impl Helper {
         &mut self,
         launch: &Launch,
         controls: &mut Controls,
+        pool: &HelperPool,
     ) -> io::Result<Result<NativeExecution, Failure>> {
         let mut forwarded = Forwarded {
             is_suspended: *controls.suspended.borrow(),
@@ -337,8 +439,16 @@ impl Helper {
                         );
                         continue;
                     }
-                    Reply::NeedsTree(hash) => {
-                        Request::Tree(load_tree(Arc::clone(&controls.trees), hash).await)
+                    Reply::NeedsTree(hash, files) => {
+                        let loaded = load_tree(Arc::clone(&controls.trees), hash, files).await;
+                        if let Ok((_, bytes)) = &loaded {
+                            pool.make_room(*bytes).await;
+                        }
+                        Request::Tree(loaded.map(|(tree, _)| tree))
+                    }
+                    Reply::Keeps(footprint) => {
+                        self.project = kept_project(launch, controls, footprint);
+                        continue;
                     }
                     // On another thread, this could create the file after a cancelled caller has
                     // removed it.
@@ -419,17 +529,38 @@ impl Controls {
     }
 }
 
-async fn load_tree(trees: TreeSource, hash: Hash) -> Result<SentTree, Failure> {
+fn kept_project(launch: &Launch, controls: &Controls, footprint: Footprint) -> Option<KeptProject> {
+    Some(KeptProject {
+        key: launch.project?,
+        submitter: controls.submitter?,
+        footprint,
+        used_at: Instant::now(),
+    })
+}
+
+/// Also returns the size of the `wanted` files.
+async fn load_tree(
+    trees: TreeSource,
+    hash: Hash,
+    wanted: Option<Vec<BlobRef>>,
+) -> Result<(SentTree, u64), Failure> {
     let load = move || {
-        let tree = trees(&hash)?;
+        let tree = trees(&hash, wanted.as_deref())?;
+        let wanted = wanted.unwrap_or_else(|| tree.listing.files().map(|(_, file)| file).collect());
+        let bytes = wanted
+            .iter()
+            .map(|file| file.size)
+            .fold(0, u64::saturating_add);
+
         let files = tree
             .files
             .into_iter()
             .map(|(hash, file)| Ok((hash, HostPath(path::absolute(file)?))));
-        Ok(SentTree {
+        let sent = SentTree {
             listing: tree.listing.to_bytes(),
             files: files.collect::<io::Result<_>>()?,
-        })
+        };
+        Ok((sent, bytes))
     };
     tokio::task::spawn_blocking(load)
         .await
@@ -446,7 +577,8 @@ fn remove_files(launch: &Launch) {
 
 fn retire_if_unused(idle: &Weak<Mutex<Vec<Helper>>>, pid: Option<u32>) {
     if let Some(idle) = idle.upgrade() {
-        idle.lock()
-            .retain_mut(|helper| helper.pid != pid || std::mem::take(&mut helper.was_used));
+        idle.lock().retain_mut(|helper| {
+            helper.pid != pid || helper.project.is_some() || std::mem::take(&mut helper.was_used)
+        });
     }
 }

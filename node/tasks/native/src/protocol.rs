@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::Hash;
-use mesh30k_types::blob::Tree;
+use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::checkpoint::{Checkpoint, CheckpointPolicy};
 use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
@@ -31,6 +31,8 @@ use crate::snapshot::SnapshotNews;
 pub const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The same for a job with checkpoints, which may have a large state to save.
 pub(crate) const CHECKPOINT_GRACE: Duration = Duration::from_secs(60);
+/// A sandbox ends if no part follows within this time.
+pub(crate) const SANDBOX_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum size of an output archive that is returned in memory, in bytes.
 pub const ARCHIVE_IN_MEMORY_BYTES_MAX: u64 = 64 << 10;
 
@@ -88,8 +90,17 @@ impl HostLink {
     }
 }
 
-/// Returns the directory whose listing has the given hash. It may block.
-pub type TreeSource = Arc<dyn Fn(&Hash) -> Result<InputTree, Failure> + Send + Sync>;
+/// Returns the directory whose listing has the given hash, with at least the given files of it, or
+/// with all for `None`. It may block.
+pub type TreeSource =
+    Arc<dyn Fn(&Hash, Option<&[BlobRef]>) -> Result<InputTree, Failure> + Send + Sync>;
+
+/// What the files of a project take on the disk.
+#[derive(Clone, Copy, Debug, Default, BorshSerialize, BorshDeserialize)]
+pub(crate) struct Footprint {
+    pub(crate) bytes: u64,
+    pub(crate) entries: u64,
+}
 
 /// The location of a part's output archive.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -174,8 +185,10 @@ pub(crate) enum Reply {
     Started {
         boot_us: i64,
     },
-    /// The sandbox lacks the listing or a file of this directory.
-    NeedsTree(Hash),
+    /// The sandbox lacks the listing or files of this directory; see [`TreeSource`].
+    NeedsTree(Hash, Option<Vec<BlobRef>>),
+    /// Comes before [`Self::Ended`] if the helper keeps the files of [`Launch::project`].
+    Keeps(Footprint),
     /// The archive is too large for a reply.
     NeedsOutput,
     Snapshots(SnapshotNews),
@@ -203,6 +216,8 @@ pub(crate) struct Launch {
     /// The parts of one task can follow each other in a sandbox. Without a task, the sandbox ends
     /// with the program.
     pub(crate) task: Option<Hash>,
+    /// Tasks with the same value may follow each other in one working directory.
+    pub(crate) project: Option<Hash>,
     pub(crate) confinement: Confinement,
     pub(crate) cgroup: Option<HostPath>,
     /// Whether this kernel lets a broker answer system calls.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::{COMMAND_PREFIX, Progress};
 use mesh30k_types::connectivity::{Connectivity, GATEWAY};
@@ -36,7 +37,7 @@ use crate::gpu::GpuSet;
 use crate::live_files::FileQueries;
 use crate::logs::Logs;
 use crate::part_dir::PartDir;
-use crate::pool::{Controls, HelperPool, WriteLease};
+use crate::pool::{Controls, HelperPool, Submitter, WriteLease};
 use crate::portal::Portal;
 use crate::protocol::{
     self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits,
@@ -102,6 +103,8 @@ pub struct NativeRun {
     /// Parts with the same value may follow each other in one sandbox. It must differ between
     /// requesters.
     pub task: Hash,
+    /// The files of a project are kept only for the next task of the same submitter.
+    pub submitter: Submitter,
     pub job: NativeJob,
     /// The part's index in its task.
     pub part: u32,
@@ -249,6 +252,12 @@ impl Runner {
             .allows_unconfined
             .then_some(Confinement::Unconfined);
 
+        let helpers = HelperPool::new(
+            settings.helper,
+            parts_dir.clone(),
+            settings.disk_reserve_bytes,
+        );
+
         Ok(Self(Arc::new(Shared {
             parts_dir,
             next_part: AtomicU64::new(first_part),
@@ -256,7 +265,7 @@ impl Runner {
             reservations: Mutex::default(),
             candidates: candidates.iter().copied().chain(last_resort).collect(),
             machine: OnceCell::new(),
-            helpers: HelperPool::new(settings.helper),
+            helpers,
             gpus: GpuSet::detect(Path::new("/"), |name| std::env::var(name).ok()),
             disk_reserve_bytes: settings.disk_reserve_bytes,
             backs_off_when_busy: settings.backs_off_when_busy,
@@ -453,6 +462,7 @@ impl Runner {
         }
 
         launch.task = Some(run.task);
+        launch.project = project_key(run.submitter, &run.job);
         launch.part = run.part;
         launch.mounts = run.job.mounts;
         launch.wanted_dir = run.job.working_dir;
@@ -537,6 +547,7 @@ impl Runner {
             progress: run.hold.unwrap_or_default(),
             trees: run.trees,
             lease: None,
+            submitter: Some(run.submitter),
         };
 
         let followed = Box::pin(run.logs.follow(
@@ -548,6 +559,18 @@ impl Runner {
             gpu_energy_mj,
             ..execution?
         })
+    }
+
+    /// Deletes the kept files of the projects whose submitter `is_allowed` refuses, of those that
+    /// have been idle for an hour, and of the oldest ones beyond `quota_bytes` or the room on the
+    /// disk. Call it every few seconds. The files are deleted in the background.
+    pub fn trim_projects(&self, quota_bytes: u64, is_allowed: impl Fn(Submitter) -> bool) {
+        self.0.helpers.trim_projects(quota_bytes, is_allowed);
+    }
+
+    /// Deletes the kept files of all projects, and waits until they are gone.
+    pub async fn remove_projects(&self) {
+        self.0.helpers.make_room(u64::MAX).await;
     }
 
     /// Creates the directory for the snapshots of one run.
@@ -599,6 +622,7 @@ impl Runner {
         ];
         Ok(Launch {
             task: None,
+            project: None,
             has_broker: machine.features.can_broker_connections,
             environment_inode: None,
             image: None,
@@ -814,6 +838,19 @@ fn remove_stale_parts(dir: &Path) -> io::Result<u64> {
             }
         })?;
     Ok(highest.saturating_add(1))
+}
+
+/// Returns what the tasks that may share a working directory have in common. A job asks to see its
+/// project at the path that this has on the submitter's machine, so that tells projects apart.
+fn project_key(submitter: Submitter, job: &NativeJob) -> Option<Hash> {
+    // The placeholders of an interactive job have other modes.
+    let identity = (
+        submitter,
+        &job.working_dir,
+        job.connectivity.is_interactive(),
+    );
+    (job.outputs == Outputs::Project)
+        .then(|| Hash::derive("mesh30k kept project v1", &[&encode(&identity)]))
 }
 
 fn host_paths(paths: impl IntoIterator<Item = PathBuf>) -> io::Result<Vec<HostPath>> {

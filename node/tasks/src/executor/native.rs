@@ -239,6 +239,7 @@ impl Executor {
                 "mesh30k sandbox owner v1",
                 &[&encode(&(inputs.requester, options.origin.token, id.task))],
             ),
+            submitter: (inputs.requester, options.origin.token),
             job: job.clone(),
             part: id.part,
             stdin: inputs.path(&job.stdin.hash)?,

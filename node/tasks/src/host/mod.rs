@@ -277,6 +277,7 @@ impl Host {
             }
 
             self.executor.end_withdrawn_jobs();
+            self.executor.trim_projects(None);
             self.executor.sweep_reservations();
             let others: Vec<_> = self
                 .table

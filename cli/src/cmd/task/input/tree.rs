@@ -1,6 +1,7 @@
 //! `--project`, `--mount`, and the files that a command names: the local files that all
 //! parts see.
 
+pub(in crate::cmd::task) mod hashes;
 mod named;
 mod part_files;
 mod placeholders;
@@ -154,6 +155,7 @@ impl Mounts {
             root: root.clone(),
             decisions: decisions.clone(),
             requested: Vec::from_iter(decisions.approved.iter().cloned()),
+            sent: SentFiles::new(selection.cache.clone()),
             ..Self::default()
         };
         let selection = Selection {
@@ -336,7 +338,10 @@ impl Mounts {
     pub(crate) fn add_outer_project(&mut self, dir: &str, root: &Path) -> Result<()> {
         let mut decisions = self.decisions.clone();
         decisions.approved.extend(self.requested.iter().cloned());
-        let selection = exact(&Selection::default());
+        let selection = exact(&Selection {
+            cache: self.sent.cache.clone(),
+            ..Selection::default()
+        });
         let manifest = Manifest::read(root, Scope::Project, &decisions, &selection)?;
         self.withhold(dir, root, &manifest);
         self.add_files(dir, manifest.sent);
@@ -396,6 +401,13 @@ impl Mounts {
 
     /// Returns all layers as one tree.
     pub(crate) fn merged(&self) -> LocalTree {
+        // Most projects have one layer, and cloning a map is much faster than building it.
+        if let [(dir, files)] = self.layers.as_slice()
+            && dir.is_empty()
+        {
+            return files.clone();
+        }
+
         let mut merged = LocalTree::new();
         for (dir, files) in &self.layers {
             let prefix = if dir.is_empty() {
@@ -436,12 +448,14 @@ pub(super) fn store_files(
     kind: Kind,
     sent: &mut SentFiles,
 ) -> Result<BTreeMap<String, TimedEntry>> {
-    let entries = client.put_timed_blob_files(files)?;
-    sent.add_tree(files, &entries);
-    Ok(entries
-        .into_iter()
-        .map(|(name, (entry, time))| (name, (entry, time.filter(|_| kind == Kind::Native))))
-        .collect())
+    let mut hashed = client.put_timed_blob_files(files, &sent.cache)?;
+    sent.add_tree(files, &hashed);
+    if kind != Kind::Native {
+        for (_, time) in hashed.entries.values_mut() {
+            *time = None;
+        }
+    }
+    Ok(hashed.entries)
 }
 
 /// Names the first few of `paths`, on one line.

@@ -9,8 +9,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
-use mesh30k_client::manifest::{ignored_files, is_secret};
+use mesh30k_client::blobs::FileCache;
+use mesh30k_client::manifest::{ignored_files, is_secret_content};
 use mesh30k_ledger::types::Hash;
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +28,9 @@ const COMPARED_BYTES_MAX: u64 = 8 << 20;
 /// Maximum number of files in the list, and maximum total length of their paths.
 const LISTED_MAX: usize = 10_000;
 const LISTED_BYTES_MAX: usize = 1 << 20;
+
+/// Asks the [`FileCache`] for the id of the git object that has some content.
+static OBJECT_QUESTION: LazyLock<Hash> = LazyLock::new(|| Hash::of(b"git object id"));
 
 /// The differences between the sent files and a commit.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -66,6 +71,7 @@ pub(super) struct Comparison<'a> {
     secrets: &'a SecretValues,
     /// The sent files that are not yet compared.
     remaining: BTreeMap<PathBuf, SentFile>,
+    cache: FileCache,
     /// The length of the repository's object ids.
     digits: usize,
     listed_bytes: usize,
@@ -89,7 +95,8 @@ impl<'a> Comparison<'a> {
         Self {
             top,
             secrets,
-            remaining: sent.0,
+            remaining: sent.files,
+            cache: sent.cache,
             digits: SHA1_DIGITS,
             listed_bytes: 0,
             changes: Changes::default(),
@@ -104,6 +111,7 @@ impl<'a> Comparison<'a> {
             self.digits = old.object.len();
             let path = self.top.join(name);
             match self.remaining.remove(&path) {
+                Some(file) if self.is_known_to_equal(old, &file) => {}
                 Some(file) if file.content.size == old.bytes || is_comparable(old, &file) => {
                     candidates.push((name, old, file));
                 }
@@ -151,6 +159,11 @@ impl<'a> Comparison<'a> {
         self.changes
     }
 
+    fn is_known_to_equal(&self, old: &Committed, file: &SentFile) -> bool {
+        let object = self.cache.recall(*OBJECT_QUESTION, file.content.hash);
+        old.mode == file.mode && object.is_some_and(|object| object == old.object.as_bytes())
+    }
+
     fn compare(
         &mut self,
         name: &str,
@@ -167,6 +180,8 @@ impl<'a> Comparison<'a> {
 
         let is_same = hasher.finalize() == file.content.hash.0;
         if is_same && old.mode == file.mode {
+            self.cache
+                .remember(*OBJECT_QUESTION, file.content.hash, old.object.as_bytes());
             return Ok(());
         }
 
@@ -228,8 +243,10 @@ impl<'a> Comparison<'a> {
             return;
         }
 
+        let is_secret =
+            file.is_some_and(|file| is_secret_content(path, self.top, file.content, &self.cache));
         let not_in_patch = match patch {
-            _ if file.is_some() && is_secret(path, self.top) => Some(Omission::Secret),
+            _ if is_secret => Some(Omission::Secret),
             Ok(patch) if self.has_room(patch.len() as u64) => {
                 self.changes.patch.push_str(&patch);
                 None

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
+use mesh30k_client::blobs::FileCache;
+use mesh30k_ledger::types::Hash;
 use mesh30k_platform::files::project::{git_command, is_repository};
 
 use super::patch::{Committed, Mode};
@@ -27,12 +29,12 @@ pub(super) fn head(top: &Path) -> Option<String> {
 }
 
 /// Lists a commit, and the commits of those of its submodules that are checked out.
-pub(super) fn trees(top: &Path, commit: &str) -> Option<Vec<Tree>> {
+pub(super) fn trees(top: &Path, commit: &str, cache: &FileCache) -> Option<Vec<Tree>> {
     let mut trees = Vec::new();
     let mut pending = vec![(String::new(), commit.to_owned())];
     while let Some((prefix, commit)) = pending.pop() {
         let dir = top.join(&prefix);
-        let listing = match output(&dir, &["ls-tree", "-r", "-l", "-z", &commit]) {
+        let listing = match list(&dir, &commit, cache) {
             Some(listing) => listing,
             None if prefix.is_empty() => return None,
             // The files of this submodule count as new.
@@ -66,6 +68,22 @@ pub(super) fn trees(top: &Path, commit: &str) -> Option<Vec<Tree>> {
         trees.push(Tree { dir, files });
     }
     Some(trees)
+}
+
+/// Returns the output of `git ls-tree`, which opens every object to find its size.
+fn list(dir: &Path, commit: &str, cache: &FileCache) -> Option<Vec<u8>> {
+    let question = Hash::of(b"git ls-tree -r -l -z");
+    let subject = Hash::of(commit.as_bytes());
+    if let Some(listing) = cache.recall(question, subject) {
+        return Some(listing);
+    }
+
+    let listing = output(dir, &["ls-tree", "-r", "-l", "-z", commit])?;
+    // Git prints this size for an object that a partial clone has not fetched yet.
+    if !String::from_utf8_lossy(&listing).contains(" BAD\t") {
+        cache.remember(question, subject, &listing);
+    }
+    Some(listing)
 }
 
 /// A link or a `..` in a crafted commit must not lead to another repository, or back to this one.

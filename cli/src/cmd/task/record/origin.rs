@@ -41,9 +41,11 @@ impl Sending<'_> {
         let current = self.current;
         let top = repository_top(&current);
         let is_from_repository =
-            self.files.0.keys().any(|path| path.starts_with(&top)) && is_repository(&top);
+            self.files.files.keys().any(|path| path.starts_with(&top)) && is_repository(&top);
         let head = is_from_repository.then(|| commit::head(&top)).flatten();
-        let trees = head.as_ref().and_then(|head| commit::trees(&top, head));
+        let trees = head
+            .as_ref()
+            .and_then(|head| commit::trees(&top, head, &self.files.cache));
         let commit = head.filter(|_| trees.is_some());
 
         let mut sent_dirs = self.named.to_vec();

@@ -5,14 +5,18 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mesh30k_client::blobs::{LocalEntry, LocalTree};
-use mesh30k_types::blob::{BlobRef, TimedEntry, TreeEntry};
+use mesh30k_client::blobs::{FileCache, HashedTree, LocalEntry, LocalTree};
+use mesh30k_types::blob::{BlobRef, TreeEntry};
 
 use super::patch::Mode;
 
-/// The files of one task, by canonical path.
+/// The files of one task.
 #[derive(Debug, Default)]
-pub(crate) struct SentFiles(pub(super) BTreeMap<PathBuf, SentFile>);
+pub(crate) struct SentFiles {
+    /// By canonical path.
+    pub(super) files: BTreeMap<PathBuf, SentFile>,
+    pub(crate) cache: FileCache,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SentFile {
@@ -24,14 +28,31 @@ pub(super) struct SentFile {
 }
 
 impl SentFiles {
-    /// Adds the files of a tree that was stored as `entries`.
-    pub(crate) fn add_tree(&mut self, tree: &LocalTree, entries: &BTreeMap<String, TimedEntry>) {
-        let order = self.0.len();
-        for (local, (entry, _)) in tree.values().zip(entries.values()) {
-            if let (LocalEntry::File(path), Some(content)) = (local, entry.content()) {
-                let is_executable = matches!(entry, TreeEntry::Executable(_));
-                self.add(path, content, is_executable, order);
-            }
+    pub(crate) const fn new(cache: FileCache) -> Self {
+        Self {
+            files: BTreeMap::new(),
+            cache,
+        }
+    }
+
+    /// Adds the files of a tree that was stored as `hashed`.
+    pub(crate) fn add_tree(&mut self, tree: &LocalTree, hashed: &HashedTree) {
+        let order = self.files.len();
+        // Resolving a path takes a system call for each of its names, so do it once per directory.
+        let mut dirs = BTreeMap::new();
+        for (local, (name, (entry, _))) in tree.values().zip(&hashed.entries) {
+            let (LocalEntry::File(path), Some(content)) = (local, entry.content()) else {
+                continue;
+            };
+            let real = match path.parent().zip(path.file_name()) {
+                Some((dir, file_name)) if !hashed.followed.contains(name) => dirs
+                    .entry(dir.as_os_str())
+                    .or_insert_with(|| canonical(&Path::new(".").join(dir)))
+                    .join(file_name),
+                _ => canonical(path),
+            };
+            let is_executable = matches!(entry, TreeEntry::Executable(_));
+            self.add(real, content, is_executable, order);
         }
     }
 
@@ -46,7 +67,7 @@ impl SentFiles {
                     content: BlobRef::of(target.as_bytes()),
                     order: 0,
                 };
-                self.0.insert(top.join(name), link);
+                self.files.insert(top.join(name), link);
             }
         }
     }
@@ -55,31 +76,34 @@ impl SentFiles {
     pub(crate) fn add_content(&mut self, path: &Path, content: BlobRef) {
         if let Some(file) = path.metadata().ok().filter(fs::Metadata::is_file) {
             let is_executable = file.permissions().mode() & 0o100 != 0;
-            self.add(path, content, is_executable, self.0.len());
+            self.add(canonical(path), content, is_executable, self.files.len());
         }
     }
 
     /// Drops the files below the canonical `dirs`.
     pub(crate) fn without(mut self, dirs: &[PathBuf]) -> Self {
-        self.0
+        self.files
             .retain(|path, _| !dirs.iter().any(|dir| path.starts_with(dir)));
         self
     }
 
-    fn add(&mut self, path: &Path, content: BlobRef, is_executable: bool, order: usize) {
+    fn add(&mut self, path: PathBuf, content: BlobRef, is_executable: bool, order: usize) {
         let mode = if is_executable {
             Mode::Executable
         } else {
             Mode::File
         };
-        // The file may have been deleted since.
-        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        self.0.entry(path).or_insert(SentFile {
+        self.files.entry(path).or_insert(SentFile {
             mode,
             content,
             order,
         });
     }
+}
+
+fn canonical(path: &Path) -> PathBuf {
+    // The file may have been deleted since it was sent.
+    fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
 }
 
 impl SentFile {

@@ -177,6 +177,7 @@ impl Finder<'_> {
             current: &self.root.current(),
             files: local_files,
             is_project: self.root.is_project,
+            cache: &self.selection.cache,
         };
         code.variables(unsent)
     }

@@ -8,6 +8,10 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use mesh30k_client::blobs::FileCache;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::types::Hash;
+
 /// The extensions of source files.
 const SOURCES: &str = "sh bash zsh sbatch slurm mk smk r rmd qmd py pyx ipynb jl pl pm rb php js \
     mjs cjs ts lua awk m c cc cpp cu h hpp f f90 go rs java kt scala cmake nf yaml yml toml ini \
@@ -33,6 +37,7 @@ pub(super) struct Code<'a> {
     /// The job's local files, each with its path in the job.
     pub(super) files: Vec<(&'a Path, &'a Path)>,
     pub(super) is_project: bool,
+    pub(super) cache: &'a FileCache,
 }
 
 impl Code<'_> {
@@ -49,13 +54,18 @@ impl Code<'_> {
         }
 
         found.extend(mentions(&self.args.join(" "), &unsent));
+        // Change the version together with `mentions`.
+        let question = Hash::derive("mesh30k mentioned variables v1", &[&encode(&unsent)]);
         for path in self.sources() {
             // The upload reports a file that cannot be read.
-            if fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() <= FILE_BYTES_MAX)
-                && let Ok(bytes) = fs::read(path)
-                && let Ok(text) = String::from_utf8(bytes)
+            if let Ok(file) = fs::metadata(path)
+                && file.is_file()
+                && file.len() <= FILE_BYTES_MAX
+                && let Ok(names) = self.cache.examine(path, &file, question, |bytes| {
+                    mentioned_names(bytes, &unsent)
+                })
             {
-                found.extend(mentions(&text, &unsent));
+                found.extend(mentions(&String::from_utf8_lossy(&names), &unsent));
             }
         }
         found.into_iter().cloned().collect()
@@ -101,6 +111,13 @@ fn mentions<'a>(text: &str, names: &'a BTreeSet<String>) -> Vec<&'a String> {
         .collect()
 }
 
+/// Returns the `names` that a file mentions, separated by spaces. A binary file mentions none.
+fn mentioned_names(content: &[u8], names: &BTreeSet<String>) -> Vec<u8> {
+    let text = str::from_utf8(content).unwrap_or_default();
+    let found = BTreeSet::from_iter(mentions(text, names).into_iter().map(String::as_str));
+    Vec::from_iter(found).join(" ").into_bytes()
+}
+
 fn is_among(word: &str, patterns: &str) -> bool {
     patterns.split(' ').any(|pattern| {
         pattern
@@ -130,6 +147,7 @@ mod tests {
                 current: root.path(),
                 files: vec![(name.as_ref(), &local)],
                 is_project: false,
+                cache: &FileCache::default(),
             };
             let found = code.variables(["HOME", "RATE"].map(String::from).into());
             assert_eq!(found, Vec::from_iter(is_named.then_some("RATE")), "{text}");
@@ -145,6 +163,7 @@ mod tests {
                 current: "/".as_ref(),
                 files: files.collect(),
                 is_project,
+                cache: &FileCache::default(),
             };
             code.variables(["CFLAGS", "OPENBLAS_CORETYPE"].map(String::from).into())
         };

@@ -62,7 +62,7 @@ impl Environments {
         let this = self.clone();
         let build = move |dir: PathBuf, lease: WriteLease| async move {
             // `trees` keeps the layers in the blob store, so it must live until the end.
-            let read = tokio::task::spawn_blocking(move || (trees(&listing), trees));
+            let read = tokio::task::spawn_blocking(move || (trees(&listing, None), trees));
             let (layers, _trees) = read.await.map_err(io::Error::other)?;
             this.unpack_layers(&layers?, &dir.join(PREFIX), lease).await
         };

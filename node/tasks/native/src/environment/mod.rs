@@ -49,6 +49,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use self::cache::Cache;
+pub(crate) use self::cache::disk_headroom_bytes;
 pub use self::cache::{CacheLease, Caches, Prefix};
 pub use self::glibc::{glibc_minor, own_glibc_minor};
 pub use self::local::LocalTools;
@@ -197,7 +198,7 @@ impl Environments {
 
             if let Some(wheels) = wheels {
                 // `trees` keeps the wheels in the blob store, so it must live until they are copied.
-                let read = tokio::task::spawn_blocking(move || (trees(&wheels.hash), trees));
+                let read = tokio::task::spawn_blocking(move || (trees(&wheels.hash, None), trees));
                 let (wheels, _trees) = read.await.map_err(io::Error::other)?;
                 build::copy_sent(&session, &lock, &wheels?, this.cache.quota_bytes()).await?;
             }

@@ -10,6 +10,7 @@ use borsh::BorshDeserialize;
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::descriptors;
 use mesh30k_platform::launch::BootTimeUs;
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::FileQuery;
 
@@ -91,8 +92,12 @@ impl Channel {
         Ok(None)
     }
 
-    pub(super) fn fetch_tree(&mut self, hash: Hash) -> Result<SentTree, Failure> {
-        self.send(&Reply::NeedsTree(hash))?;
+    pub(super) fn fetch_tree(
+        &mut self,
+        hash: Hash,
+        files: Option<Vec<BlobRef>>,
+    ) -> Result<SentTree, Failure> {
+        self.send(&Reply::NeedsTree(hash, files))?;
         loop {
             if let Some(Request::Tree(tree)) = self.wait()? {
                 return tree;

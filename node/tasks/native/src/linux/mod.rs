@@ -1,5 +1,5 @@
 //! The helper process. It has at most one [`sandbox`], and every one of its descendants belongs to
-//! that.
+//! that. After a task of a project, it keeps the sandbox's files until it exits.
 //!
 //! A sandbox consists of a workspace and an [`init`] process, which the helper controls through
 //! [`spawn`]. The [`supervisor`] watches a running part, and init starts a [`shell`] in it on
@@ -31,7 +31,6 @@ mod user;
 
 use std::fmt;
 use std::io::{self, Write as _};
-use std::time::Duration;
 
 use mesh30k_ledger::types::visible;
 use rustix::fs::Mode;
@@ -39,13 +38,11 @@ use rustix::process::{self, Resource, Rlimit};
 
 use self::channel::Channel;
 use self::confinement::broker;
+use self::files::workspace::Workspace;
 use self::limits::cgroup;
 pub(crate) use self::processes::suspend;
 use self::sandbox::{Host, Sandbox};
-use crate::protocol::{Features, Reply, Request};
-
-/// A sandbox ends if no part follows within this time.
-const SANDBOX_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::protocol::{Features, Reply, Request, SANDBOX_IDLE_TIMEOUT};
 
 /// Answers requests until the node closes the pipe or dies.
 ///
@@ -78,13 +75,16 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
         },
     );
 
+    // At most one of these is set.
     let mut idle: Option<Sandbox> = None;
+    let mut kept: Option<Workspace> = None;
     loop {
         if idle.is_some() && !sys::is_readable(&channel.requests, SANDBOX_IDLE_TIMEOUT)? {
-            remove(idle.take());
+            kept = idle.take().and_then(end);
         }
         let Some(request) = channel.receive()? else {
-            remove(idle);
+            check_removed(idle.map_or(Ok(()), Sandbox::remove));
+            check_removed(kept.map_or(Ok(()), Workspace::remove));
             return Ok(());
         };
 
@@ -99,15 +99,12 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
             }
             Request::Run(launch) => {
                 channel.start_part();
-                if !idle
-                    .as_ref()
-                    .is_some_and(|sandbox| sandbox.can_run(&launch))
-                {
-                    remove(idle.take());
+                if let Some(sandbox) = idle.take_if(|sandbox| !sandbox.can_run(&launch)) {
+                    kept = end(sandbox);
                 }
                 let sandbox = match idle.take() {
                     Some(sandbox) => Ok(sandbox),
-                    None => Sandbox::create(&launch),
+                    None => Sandbox::create(&launch, &mut kept),
                 };
 
                 let outcome = match sandbox {
@@ -115,13 +112,20 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
                         let outcome = sandbox.run(&launch, &mut channel, &mut host);
                         if sandbox.reset() {
                             idle = Some(sandbox);
+                        } else if outcome.is_ok() {
+                            kept = end(sandbox);
                         } else {
-                            remove(Some(sandbox));
+                            check_removed(sandbox.remove());
                         }
                         outcome
                     }
                     Err(error) => Err(error.into()),
                 };
+
+                let footprint = idle.as_ref().and_then(Sandbox::footprint);
+                if let Some(footprint) = footprint.or_else(|| kept.as_ref()?.footprint()) {
+                    channel.send(&Reply::Keeps(footprint))?;
+                }
                 channel.send(&Reply::Ended(outcome))?;
             }
             // The other requests were meant for a part that has ended.
@@ -130,8 +134,15 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
     }
 }
 
-fn remove(sandbox: Option<Sandbox>) {
-    if let Some(Err(error)) = sandbox.map(Sandbox::remove) {
+fn end(sandbox: Sandbox) -> Option<Workspace> {
+    sandbox.end().unwrap_or_else(|error| {
+        check_removed(Err(error));
+        None
+    })
+}
+
+fn check_removed(removed: io::Result<()>) {
+    if let Err(error) = removed {
         warn(format_args!(
             "cannot remove the directory of a sandbox: {error}"
         ));

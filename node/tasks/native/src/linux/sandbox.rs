@@ -10,6 +10,8 @@
 //! | the counter of process ids | Init sets it for each part. |
 //! | sockets in a private network | Init reports them, and the next part gets new namespaces. |
 //! | System V IPC, message queues, keys and file flags | The seccomp filter does not let a job create them. |
+//!
+//! Nothing but the unchanged inputs of a project outlives the task.
 
 use std::io;
 use std::os::unix::fs::lchown;
@@ -35,7 +37,7 @@ use super::spawn::{Init, NotFound};
 use super::supervisor::{self, Ending, Files};
 use super::{hold, packages, processes, user};
 use crate::enforcement::Confinement;
-use crate::protocol::{self, ImageUse, Launch, NativeExecution};
+use crate::protocol::{self, Footprint, ImageUse, Launch, NativeExecution};
 
 /// A shell exits with this code if it cannot find a command.
 const NOT_FOUND: u8 = 127;
@@ -71,9 +73,16 @@ pub(super) struct Sandbox {
 }
 
 impl Sandbox {
-    pub(super) fn create(launch: &Launch) -> io::Result<Self> {
+    /// Uses the files that an earlier task has left in `kept`, or else removes them.
+    pub(super) fn create(launch: &Launch, kept: &mut Option<Workspace>) -> io::Result<Self> {
         let ranking = Ranking::open(&launch.dir)?;
-        let workspace = Workspace::create(launch)?;
+        let workspace = match kept.take_if(|workspace| workspace.begin_task(launch)) {
+            Some(workspace) => workspace,
+            None => {
+                kept.take().map_or(Ok(()), Workspace::remove)?;
+                Workspace::create(launch)?
+            }
+        };
         Ok(Self {
             first: launch.clone(),
             workspace,
@@ -90,7 +99,7 @@ impl Sandbox {
         launch.can_follow(&self.first)
     }
 
-    /// Runs one part. Call [`Self::reset`] afterwards, and [`Self::remove`] if that fails.
+    /// Runs one part. Call [`Self::reset`] afterwards, and [`Self::end`] if that fails.
     pub(super) fn run(
         &mut self,
         launch: &Launch,
@@ -222,6 +231,20 @@ impl Sandbox {
             self.ranking.withdraw();
         }
         is_reset
+    }
+
+    /// See [`Workspace::footprint`].
+    pub(super) fn footprint(&self) -> Option<Footprint> {
+        self.workspace.footprint()
+    }
+
+    /// Like [`Self::remove`], but returns the workspace if it can serve another task.
+    pub(super) fn end(mut self) -> io::Result<Option<Workspace>> {
+        self.end_init()?;
+        if self.workspace.end_task() {
+            return Ok(Some(self.workspace));
+        }
+        self.workspace.remove().map(|()| None)
     }
 
     /// Ends the sandbox. Its part stays in the disk ranking until its files are gone, so that no

@@ -100,7 +100,8 @@ impl Host {
             wheels: None,
             glibc_minor: None,
         };
-        let trees = Arc::new(|_: &Hash| Err(Failure::internal("there are no wheels")));
+        let trees: mesh30k_native::TreeSource =
+            Arc::new(|_, _| Err(Failure::internal("there are no wheels")));
         self.environments
             .prepare(&environment, file.path(), trees)
             .await

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_native::{
     Archive, Confinement, InputTree, Logs, NativeExecution, NativeRun, Runner, RunnerSettings,
 };
@@ -195,11 +195,12 @@ impl Host {
         let number = self.runs.fetch_add(1, Ordering::Relaxed);
         NativeRun {
             task: Hash::of(b"task"),
+            submitter: (NodeId(1), None),
             job,
             part: 0,
             portal: mesh30k_native::Portal::default(),
             stdin: self.write(&format!("opt/node/stdin-{number}"), b"input"),
-            trees: Arc::new(|_| Err(Failure::internal("no such tree"))),
+            trees: Arc::new(|_, _| Err(Failure::internal("no such tree"))),
             environment: None,
             links: Vec::new(),
             grant: Capacity {
@@ -323,11 +324,11 @@ pub(crate) fn add_mount(run: &mut NativeRun, dir: &str, tree: InputTree) {
         tree: root,
     });
     let others = Arc::clone(&run.trees);
-    run.trees = Arc::new(move |hash| {
+    run.trees = Arc::new(move |hash, files| {
         if *hash == root.hash {
             Ok(tree.clone())
         } else {
-            others(hash)
+            others(hash, files)
         }
     });
 }

@@ -163,7 +163,7 @@ impl Images {
         };
         let root = self
             .environments
-            .unpack(&environment, Arc::new(move |_| Ok(tree.clone())))
+            .unpack(&environment, Arc::new(move |_, _| Ok(tree.clone())))
             .await?;
         Ok(Image { environment, root })
     }

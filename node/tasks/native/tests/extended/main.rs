@@ -15,6 +15,7 @@ mod limits;
 mod missing;
 mod placeholders;
 mod programs;
+mod projects;
 mod reuse;
 mod snapshots;
 mod stops;

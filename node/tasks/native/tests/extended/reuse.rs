@@ -192,12 +192,12 @@ async fn unchanged_tree_is_fetched_once_while_other_mounts_differ() {
             let common = run.job.mounts[0].tree.hash;
             let trees = Arc::clone(&run.trees);
             let fetches = Arc::clone(&fetches);
-            run.trees = Arc::new(move |hash| {
+            run.trees = Arc::new(move |hash, files| {
                 fetches.fetch_add(u32::from(*hash == common), Ordering::Relaxed);
                 // A slow start is worth the wait for a coarse clock, so this also holds before
                 // Linux 6.13.
                 std::thread::sleep(std::time::Duration::from_millis(10));
-                trees(hash)
+                trees(hash, files)
             });
             assert_eq!(
                 host.succeed(run).await.stdout,

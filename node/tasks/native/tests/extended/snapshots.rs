@@ -118,7 +118,7 @@ async fn home_is_saved_and_restored() {
 
     let mut run = job(&host, "echo new >>~/log", None, true);
     run.job.outputs = Outputs::Changes;
-    run.trees = Arc::new(move |_| Ok(tree.clone()));
+    run.trees = Arc::new(move |_, _| Ok(tree.clone()));
     let files = save(&host, run, Some(resume)).await.files.unwrap();
     assert_eq!(files["files/.job-home/log"], b"old\nnew\n");
 }
@@ -176,7 +176,7 @@ async fn file_that_can_no_longer_be_copied_keeps_its_last_copy() {
     };
 
     let mut run = job(&host, "truncate -s 1T data; mv gone new", None, true);
-    run.trees = Arc::new(move |_| Ok(tree.clone()));
+    run.trees = Arc::new(move |_, _| Ok(tree.clone()));
     let files = save(&host, run, Some(resume)).await.files.unwrap();
     assert_eq!(files["files/data"], b"old");
     assert!(files.contains_key("files/new") && !files.contains_key("files/gone"));

@@ -52,7 +52,7 @@ fn changes(script: &str) -> (TempDir, Changes) {
     let secrets = SecretValues::of(&Secrets::from_iter([("A".into(), "hunter-two".into())]));
     let mut comparison = Comparison::new(&top, sent, &secrets);
     if let Some(head) = commit::head(&top) {
-        for tree in commit::trees(&top, &head).unwrap() {
+        for tree in commit::trees(&top, &head, &FileCache::default()).unwrap() {
             comparison.add_committed(&tree, std::slice::from_ref(&top));
         }
     }

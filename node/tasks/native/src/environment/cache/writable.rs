@@ -104,6 +104,13 @@ impl Caches {
         })
     }
 
+    /// Returns how much of the quota the caches leave unused.
+    pub fn spare_bytes(&self) -> u64 {
+        let state = self.0.state();
+        let sizes = state.ready.iter().map(|entry| entry.bytes);
+        sizes.fold(self.0.quota_bytes, u64::saturating_sub)
+    }
+
     /// Evicts unused caches until the rest fits the quota and the disk. Blocks.
     pub fn trim(&self) {
         let cache = &self.0;
@@ -111,9 +118,7 @@ impl Caches {
             if disk.f_files > 0 && disk.f_favail < INODE_HEADROOM {
                 return u64::MAX;
             }
-            let headroom_bytes =
-                DISK_HEADROOM_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
-            headroom_bytes.saturating_sub(disk.f_bavail.saturating_mul(disk.f_frsize))
+            disk_headroom_bytes(&disk).saturating_sub(disk.f_bavail.saturating_mul(disk.f_frsize))
         });
 
         let mut state = cache.state();
@@ -139,6 +144,10 @@ impl Caches {
             }
         }
     }
+}
+
+pub(crate) fn disk_headroom_bytes(disk: &rustix::fs::StatVfs) -> u64 {
+    DISK_HEADROOM_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10)
 }
 
 /// Selects the unused entries to evict. An entry that exceeds the whole quota is evicted anyway, so

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs::{File, TryLockError};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{OpenOptionsExt as _, fchown};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
@@ -28,6 +28,8 @@ const MERGED_BYTES_MAX: usize = 2 * TREE_BYTES_MAX;
 const MERGED_ENTRY_BYTES: usize = 45;
 /// A copy checks the disk and the node's requests after each step of this size.
 pub(super) const STEP_BYTES: u64 = 16 << 20;
+/// An outdated copy is compared and rewritten in blocks of this size. It divides [`STEP_BYTES`].
+const BLOCK_BYTES: u64 = 128 << 10;
 
 /// The directories that the node has sent for the current part. Their paths are valid only until it
 /// ends.
@@ -47,8 +49,22 @@ impl<'a> Sources<'a> {
     fn tree(&mut self, hash: Hash) -> Result<&SentTree, Failure> {
         Ok(match self.trees.entry(hash) {
             Entry::Occupied(cached) => cached.into_mut(),
-            Entry::Vacant(missing) => missing.insert(self.channel.fetch_tree(hash)?),
+            Entry::Vacant(missing) => missing.insert(self.channel.fetch_tree(hash, None)?),
         })
+    }
+
+    /// Fetches the listing of a directory and only these of its files, unless they are here. The
+    /// other methods fetch all files of a directory that is not here yet.
+    pub(super) fn fetch_only(&mut self, hash: Hash, files: Vec<BlobRef>) -> Result<(), Failure> {
+        let is_here = self
+            .trees
+            .get(&hash)
+            .is_some_and(|tree| files.iter().all(|file| tree.files.contains_key(&file.hash)));
+        if !is_here {
+            self.trees
+                .insert(hash, self.channel.fetch_tree(hash, Some(files))?);
+        }
+        Ok(())
     }
 
     pub(crate) fn listing(&mut self, hash: Hash) -> Result<Tree, Failure> {
@@ -75,12 +91,59 @@ impl<'a> Sources<'a> {
             if copied_bytes < STEP_BYTES {
                 return Ok(());
             }
-            disk::check_room(launch, &launch.dir, *left_bytes)?;
-            self.channel.update()?;
-            if self.channel.wanted.is_stopped {
-                return Err(protocol::stopped_before_start());
+            self.check_step(launch, *left_bytes)?;
+        }
+    }
+
+    /// Like [`Self::copy`], for a `target` that has another version of the file. It writes only the
+    /// blocks that differ.
+    pub(super) fn update(
+        &mut self,
+        launch: &Launch,
+        tree: Hash,
+        content: BlobRef,
+        target: &File,
+        left_bytes: &mut u64,
+    ) -> Result<(), Failure> {
+        let source = File::open(&**self.file(tree, content)?)?;
+        let old_bytes = target.metadata()?.len();
+        if old_bytes > content.size {
+            target.set_len(content.size)?;
+        }
+        let is_cloned = rustix::fs::ioctl_ficlone(target, &source).is_ok();
+
+        let mut wanted = Vec::new();
+        let mut present = Vec::new();
+        let mut offset = if is_cloned { content.size } else { 0 };
+        while offset < content.size {
+            let end = content.size.min(offset + BLOCK_BYTES);
+            wanted.resize((end - offset) as usize, 0);
+            source.read_exact_at(&mut wanted, offset)?;
+            present.resize(end.min(old_bytes).saturating_sub(offset) as usize, 0);
+            target.read_exact_at(&mut present, offset)?;
+            if present != wanted {
+                target.write_all_at(&wanted, offset)?;
+            }
+
+            *left_bytes = left_bytes.saturating_sub((wanted.len() - present.len()) as u64);
+            offset = end;
+            if offset.is_multiple_of(STEP_BYTES) {
+                self.check_step(launch, *left_bytes)?;
             }
         }
+        if is_cloned {
+            *left_bytes = left_bytes.saturating_sub(content.size.saturating_sub(old_bytes));
+        }
+        Ok(())
+    }
+
+    fn check_step(&mut self, launch: &Launch, left_bytes: u64) -> Result<(), Failure> {
+        disk::check_room(launch, &launch.dir, left_bytes)?;
+        self.channel.update()?;
+        if self.channel.wanted.is_stopped {
+            return Err(protocol::stopped_before_start());
+        }
+        Ok(())
     }
 
     /// Returns where a file of the directory `tree` is stored.

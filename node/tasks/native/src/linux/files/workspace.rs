@@ -6,16 +6,14 @@
 //! directory, and it shows the blobs' hard links.
 //!
 //! # Detecting changes
-//! The kernel sets an inode's change time (ctime) whenever its content or its attributes change,
-//! and a job cannot set that time itself. Two cases could still hide a change, so in both the entry
-//! counts as changed:
-//! - The file system's clock is coarse, and had not passed the entry's time when the part started.
-//!   Git calls this racy.
-//! - The file system may miss a write through a mapping, as tmpfs does. We trust only those in
-//!   [`RELIABLE_TYPES`].
+//! The change time of an entry shows whether a part has touched it; see
+//! [`mesh30k_platform::files::version`]. The entry also counts as changed if its file system is not
+//! reliable, or if the clock of that had not passed the entry's time when the part started.
 //!
 //! No process of a job is alive while this module runs. It visits parents before their children,
 //! and removes whatever has replaced a directory, so it never follows a job's link.
+
+mod project;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::files::version::has_reliable_change_times;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::host_dir::HostDir;
@@ -47,8 +46,8 @@ use crate::linux::{sys, user};
 use crate::part_dir::{HOME, OUT, PartDir, SCRATCH, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree};
 use crate::protocol::{HostLink, Launch};
 
-/// The magic numbers of ext4, XFS, Btrfs and F2FS.
-const RELIABLE_TYPES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
+/// The directories of a sandbox besides the working directory. They never outlive a task.
+const TASK_DIRS: [&str; 5] = [HOME, SCRATCH, TEMP, SHARED_MEMORY, STDIN];
 /// The longest wait for the file system's clock to advance. The workspace waits only if copying the
 /// inputs took at least as long.
 const CLOCK_WAIT_MAX: Duration = Duration::from_millis(10);
@@ -71,6 +70,10 @@ pub(crate) struct Workspace {
     outputs: Outputs,
     root: File,
     file_system: u32,
+    has_reliable_times: bool,
+    /// Set if the working directory may serve the next task of this project.
+    project: Option<Hash>,
+    stage: Stage,
     /// What should exist, by its path in `dir`.
     entries: BTreeMap<OsString, Entry>,
     /// The directories among them whose entries the requester has not sent.
@@ -87,9 +90,19 @@ pub(crate) struct Workspace {
     newest_ns: i128,
     /// Every change since the start of the last part has at least this time.
     sealed_ns: i128,
-    /// True if [`Self::touched_inputs`] has found no touched input. The next reset can then skip
-    /// the working directory.
-    is_work_intact: Cell<bool>,
+    /// What [`Self::touched_inputs`] has found. The next reset can skip the rest of the working
+    /// directory.
+    touched: Cell<Option<BTreeSet<OsString>>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// It has nothing that a part has left.
+    Clean,
+    /// It is clean, and its files are from an earlier task.
+    Inherited,
+    /// A part may have changed it.
+    Used,
 }
 
 struct Entry {
@@ -98,8 +111,10 @@ struct Entry {
     tree: Option<Hash>,
     /// The modification time from that mount.
     modified: Option<Timespec>,
-    /// `None` while it does not exist.
+    /// `None` while it does not exist, or is outdated.
     state: Option<State>,
+    /// The content of the outdated copy that is at its path.
+    outdated: Option<BlobRef>,
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -156,6 +171,24 @@ impl Entry {
             tree: None,
             modified: None,
             state: None,
+            outdated: None,
+        }
+    }
+
+    /// Returns the content of this entry's file, if updating that can give `new`.
+    fn base_for(&self, new: &Self) -> Option<BlobRef> {
+        match (&self.kind, &new.kind) {
+            (
+                Kind::Copy {
+                    content,
+                    is_executable,
+                },
+                Kind::Copy {
+                    is_executable: wanted,
+                    ..
+                },
+            ) if self.state.is_some() && is_executable == wanted => Some(*content),
+            _ => None,
         }
     }
 }
@@ -164,11 +197,15 @@ impl Workspace {
     pub(crate) fn create(launch: &Launch) -> io::Result<Self> {
         fs::create_dir(&*launch.dir)?;
         let root = File::open(&*launch.dir)?;
+        let has_reliable_times = has_reliable_change_times(&root);
         let mut workspace = Self {
             dir: PartDir(launch.dir.to_path_buf()),
             seen_as: launch.dir.join(WORK),
             owner: user::separate_id(launch),
             file_system: rustix::fs::fstatfs(&root)?.f_type as u32,
+            has_reliable_times,
+            project: launch.project.filter(|_| has_reliable_times),
+            stage: Stage::Clean,
             outputs: launch.outputs,
             root,
             entries: initial_entries(launch.outputs),
@@ -180,16 +217,22 @@ impl Workspace {
             original_times: BTreeMap::new(),
             newest_ns: i128::MIN,
             sealed_ns: i128::MIN,
-            is_work_intact: Cell::new(false),
+            touched: Cell::default(),
         };
 
-        for name in [WORK, HOME, SCRATCH, TEMP, SHARED_MEMORY, STDIN] {
-            let added = workspace
-                .create_directory(name.as_ref())
-                .and_then(|()| workspace.add_fixed(name.into()));
+        for name in [WORK].into_iter().chain(TASK_DIRS) {
+            let added = workspace.create_fixed(name);
             added.inspect_err(|_| drop(workspace.dir.remove()))?;
         }
         Ok(workspace)
+    }
+
+    fn create_fixed(&mut self, name: &str) -> io::Result<()> {
+        self.create_directory(name.as_ref())?;
+        if name == WORK && self.project.is_some() {
+            project::disable_access_times(&self.dir.work());
+        }
+        self.add_fixed(name.into())
     }
 
     pub(crate) fn remove(self) -> io::Result<()> {
@@ -236,9 +279,13 @@ impl Workspace {
     pub(crate) fn fill(&mut self, launch: &Launch, channel: &mut Channel) -> Result<(), Failure> {
         let started = sys::time(ClockId::Monotonic);
         let mut sources = Sources::new(channel);
+        let is_inherited = std::mem::replace(&mut self.stage, Stage::Used) == Stage::Inherited;
         if launch.mounts != self.mounts || launch.links != self.links {
             self.links.clone_from(&launch.links);
-            self.plan(&launch.mounts, &mut sources)?;
+            self.plan(&launch.mounts, is_inherited, &mut sources)?;
+        }
+        if is_inherited {
+            self.touch_untimed()?;
         }
 
         self.create_missing(launch, &mut sources)
@@ -267,12 +314,23 @@ impl Workspace {
     }
 
     /// Replaces the entries with those of `mounts`, and removes the files that no longer belong.
-    fn plan(&mut self, mounts: &[Mount], sources: &mut Sources<'_>) -> Result<(), Failure> {
+    fn plan(
+        &mut self,
+        mounts: &[Mount],
+        is_inherited: bool,
+        sources: &mut Sources<'_>,
+    ) -> Result<(), Failure> {
         let mut listings = BTreeMap::new();
         for hash in mounts.iter().map(|mount| mount.tree.hash) {
             let listing = match self.listings.get(&hash) {
                 Some(cached) => cached.clone(),
-                None => sources.listing(hash)?,
+                None => {
+                    // After an edit, the node need not look up the files that are here already.
+                    if is_inherited {
+                        sources.fetch_only(hash, Vec::new())?;
+                    }
+                    sources.listing(hash)?
+                }
             };
             listings.insert(hash, listing);
         }
@@ -321,10 +379,9 @@ impl Workspace {
             add(
                 path,
                 Entry {
-                    kind,
                     tree: Some(*tree),
                     modified: modified_ns.map(timespec),
-                    state: None,
+                    ..Entry::missing(kind)
                 },
             );
         }
@@ -342,6 +399,7 @@ impl Workspace {
                 {
                     new.state = old.state;
                 }
+                Some(new) if old.base_for(new).is_some() => new.outdated = old.base_for(new),
                 _ if old.kind == Kind::Fixed => drop(planned.insert(path, old)),
                 _ => remove_tree(&self.dir.0.join(path))?,
             }
@@ -398,31 +456,46 @@ impl Workspace {
         launch: &Launch,
         sources: &mut Sources<'_>,
     ) -> Result<(), Failure> {
-        let missing = self
+        let mut missing = Vec::new();
+        let mut wanted: BTreeMap<Hash, Vec<BlobRef>> = BTreeMap::new();
+        let mut left_bytes: u64 = 0;
+        for (path, entry) in self
             .entries
+            .iter_mut()
+            .filter(|(_, entry)| entry.state.is_none())
+        {
+            let outdated = entry.outdated.take();
+            if let (Kind::Copy { content, .. }, Some(tree)) = (&entry.kind, entry.tree)
+                && outdated != Some(*content)
+            {
+                wanted.entry(tree).or_default().push(*content);
+                let present_bytes = outdated.map_or(0, |old| old.size);
+                left_bytes = left_bytes.saturating_add(content.size.saturating_sub(present_bytes));
+            }
+            missing.push((
+                path.clone(),
+                entry.kind.clone(),
+                entry.tree,
+                entry.modified,
+                outdated,
+            ));
+        }
+
+        let copies = wanted
             .iter()
-            .filter(|(_, entry)| entry.state.is_none());
-        let missing: Vec<_> = missing
-            .map(|(path, entry)| (path.clone(), entry.kind.clone(), entry.tree, entry.modified))
-            .collect();
-
-        let copies = missing.iter().filter_map(|(_, kind, tree, _)| match kind {
-            Kind::Copy { content, .. } => tree.map(|tree| (tree, *content)),
-            _ => None,
-        });
-        let mut left_bytes = copies
-            .clone()
-            .map(|(_, content)| content.size)
-            .fold(0, u64::saturating_add);
-
+            .flat_map(|(tree, files)| files.iter().map(|content| (*tree, *content)));
+        let largest = copies.max_by_key(|(_, content)| content.size);
+        for (tree, files) in wanted {
+            sources.fetch_only(tree, files)?;
+        }
         if left_bytes >= STEP_BYTES
-            && let Some((tree, largest)) = copies.max_by_key(|(_, content)| content.size)
+            && let Some((tree, largest)) = largest
         {
             self.claim = Some(Claim::new(sources.file(tree, largest)?)?);
         }
 
         let original_times = std::mem::take(&mut self.original_times);
-        for (path, kind, tree, modified) in missing {
+        for (path, kind, tree, modified, outdated) in missing {
             // Even an empty input takes an inode, and other sandboxes may be filling the disk too.
             disk::check_room(launch, &self.dir.0, left_bytes)?;
             let target = self.dir.0.join(&path);
@@ -435,6 +508,11 @@ impl Workspace {
             };
 
             match (&kind, tree) {
+                (&Kind::Copy { content, .. }, _) if outdated == Some(content) => {}
+                (&Kind::Copy { content, .. }, Some(tree)) if outdated.is_some() => {
+                    let file = File::options().read(true).write(true).open(&target)?;
+                    sources.update(launch, tree, content, &file, &mut left_bytes)?;
+                }
                 (
                     &Kind::Copy {
                         content,
@@ -464,6 +542,7 @@ impl Workspace {
 
             // Restore the old modification time. With a new one, `make` would consider a restored
             // target up to date.
+            let modified = modified.or(outdated.map(|_| NOW));
             if kind != Kind::Directory
                 && let Some(time) = modified.or_else(|| original_times.get(&path).copied())
             {
@@ -527,10 +606,8 @@ impl Workspace {
         self.entries.insert(
             path,
             Entry {
-                kind: Kind::Fixed,
-                tree: None,
-                modified: None,
                 state,
+                ..Entry::missing(Kind::Fixed)
             },
         );
         Ok(())
@@ -559,7 +636,7 @@ impl Workspace {
         // Since Linux 6.13, the second attempt gets a fine-grained time, because the first one has
         // been read.
         for attempt in 0.. {
-            if self.sealed_ns > self.newest_ns || !RELIABLE_TYPES.contains(&self.file_system) {
+            if self.sealed_ns > self.newest_ns || !self.has_reliable_times {
                 break;
             }
             if attempt >= 2 {
@@ -683,6 +760,7 @@ impl Workspace {
     /// directory. That directory has the empty path.
     pub(super) fn touched_inputs(&self) -> BTreeMap<&str, Input> {
         let mut touched = BTreeMap::new();
+        let mut paths = BTreeSet::new();
         for (path, entry) in &self.entries {
             let Some(text) = path.to_str() else { continue };
             let (top, name) = text.split_once('/').unwrap_or((text, ""));
@@ -707,9 +785,10 @@ impl Workspace {
                 Kind::Placeholder { .. } => Input::Placeholder,
             };
             touched.insert(name, input);
+            paths.insert(path.clone());
         }
 
-        self.is_work_intact.set(touched.is_empty());
+        self.touched.set(Some(paths));
         touched
     }
 
@@ -720,15 +799,31 @@ impl Workspace {
         // directory may look unchanged.
         remove_tree(&self.dir.stdin())?;
 
+        self.undo_changes(self.touched.take())?;
+        self.stage = Stage::Clean;
+        Ok(())
+    }
+
+    /// If `touched` is set, it has all paths of the working directory that may have changed.
+    fn undo_changes(&mut self, mut touched: Option<BTreeSet<OsString>>) -> io::Result<()> {
         let mut changed_dirs = Vec::new();
-        let is_work_intact = self.is_work_intact.take();
         for (path, entry) in &mut self.entries {
-            if is_work_intact && path.as_bytes().starts_with(WORK.as_bytes()) {
+            // The search for changes ignores the change time of a placeholder.
+            if touched
+                .as_ref()
+                .is_some_and(|touched| !touched.contains(path))
+                && is_in_work_dir(path)
+                && !matches!(entry.kind, Kind::Placeholder { .. })
+                && !self.unlisted.contains(path)
+            {
                 continue;
             }
             let Some(state) = &entry.state else { continue };
             let current = stat(&self.root, path)?;
-            if current.is_some_and(|current| is_unchanged(&state.stat, &current, self.sealed_ns)) {
+            if let Some(current) = &current
+                && is_unchanged(&state.stat, current, self.sealed_ns)
+                && (self.stage != Stage::Inherited || project::is_unread(&state.stat, current))
+            {
                 continue;
             }
 
@@ -743,6 +838,10 @@ impl Workspace {
                 ));
             } else {
                 remove_tree(&host_path)?;
+                // The entries below a directory are gone too, even if they were untouched.
+                if entry.kind == Kind::Directory {
+                    touched = None;
+                }
                 self.original_times
                     .insert(path.clone(), modified_time(&state.stat));
                 entry.state = None;
@@ -778,6 +877,10 @@ impl Workspace {
         }
         Ok(())
     }
+}
+
+fn is_in_work_dir(path: &OsStr) -> bool {
+    path.as_bytes().split(|byte| *byte == b'/').next() == Some(WORK.as_bytes())
 }
 
 fn stat(root: &File, path: &OsStr) -> io::Result<Option<Stat>> {

@@ -1,0 +1,110 @@
+//! Hands the working directory of a project from one task to the next.
+//!
+//! The next task must find what a fresh copy of its inputs would have: the same names, contents,
+//! modes, links, extended attributes, and modification and access times. Only what no program can
+//! set may differ: inode numbers, birth and change times, and the sizes of directories.
+
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use rustix::fs::{IFlags, Stat, ioctl_getflags, ioctl_setflags};
+
+use super::{Kind, NOW, Stage, TASK_DIRS, Workspace, is_in_work_dir};
+use crate::linux::limits::disk::Usage;
+use crate::part_dir::remove_tree;
+use crate::protocol::{Footprint, Launch};
+
+impl Workspace {
+    /// Returns what the working directory takes on the disk, if it may serve another task.
+    pub(crate) fn footprint(&self) -> Option<Footprint> {
+        self.project?;
+        let mut usage = Usage::default();
+        for entry in self.entries.values() {
+            let bytes = match entry.kind {
+                Kind::Copy { content, .. } => content.size,
+                _ => 0,
+            };
+            usage = usage.plus(Usage { bytes, entries: 1 });
+        }
+        Some(Footprint {
+            bytes: usage.allocated_bytes(),
+            entries: usage.entries,
+        })
+    }
+
+    /// Removes everything but the unchanged inputs in the working directory. Returns whether these
+    /// may serve another task. If not, remove the workspace. The last fill must have succeeded.
+    pub(crate) fn end_task(&mut self) -> bool {
+        self.project.is_some() && self.remove_task_files().is_ok()
+    }
+
+    fn remove_task_files(&mut self) -> io::Result<()> {
+        // A part must not wait for the end of a copy that stays.
+        self.claim = None;
+        for name in TASK_DIRS {
+            remove_tree(&self.dir.0.join(name))?;
+        }
+        self.entries.retain(|path, entry| {
+            if is_in_work_dir(path) {
+                return true;
+            }
+            entry.state = None;
+            entry.kind != Kind::Fixed
+        });
+
+        if self.stage == Stage::Used {
+            self.reset()?;
+        }
+        Ok(())
+    }
+
+    /// Prepares the files of an ended task for the task of `launch`. Returns whether they suit it. If
+    /// not, remove the workspace.
+    pub(crate) fn begin_task(&mut self, launch: &Launch) -> bool {
+        self.project == launch.project && self.dir.0 == *launch.dir && self.inherit().is_ok()
+    }
+
+    fn inherit(&mut self) -> io::Result<()> {
+        self.stage = Stage::Inherited;
+        self.seen_as = self.dir.work();
+        // Check every file, because the host's owner or a cleaner may have changed some since.
+        self.undo_changes(None)?;
+        self.original_times.clear();
+        for name in TASK_DIRS {
+            self.create_fixed(name)?;
+        }
+        Ok(())
+    }
+
+    /// Gives the inputs without a modification time the current one, as a fresh copy has.
+    pub(super) fn touch_untimed(&mut self) -> io::Result<()> {
+        let untimed = self.entries.iter().filter(|(path, entry)| {
+            entry.modified.is_none() && entry.state.is_some() && is_in_work_dir(path)
+        });
+        let paths: Vec<OsString> = untimed.map(|(path, _)| path.clone()).collect();
+        for path in paths {
+            self.set_modified(&path, NOW)?;
+            let state = self.observe(&path)?;
+            self.entries
+                .entry(path)
+                .and_modify(|entry| entry.state = Some(state));
+        }
+        Ok(())
+    }
+}
+
+/// Keeps reads from setting the access times of everything that is created below `dir`. Where that
+/// does not work, the next task gets a new copy of each file that was read.
+pub(super) fn disable_access_times(dir: &Path) {
+    if let Ok(dir) = File::open(dir)
+        && let Ok(flags) = ioctl_getflags(&dir)
+    {
+        _ = ioctl_setflags(&dir, flags | IFlags::NOATIME);
+    }
+}
+
+pub(super) const fn is_unread(recorded: &Stat, current: &Stat) -> bool {
+    recorded.st_atime == current.st_atime && recorded.st_atime_nsec == current.st_atime_nsec
+}
