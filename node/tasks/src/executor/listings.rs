@@ -34,8 +34,8 @@ pub(super) struct Listings {
     pub(super) reserved: ListingBudget,
     /// Checks of receipts, which long jobs must not delay.
     pub(super) checks: ListingBudget,
-    /// Listings that are read only to lease their files.
-    reads: ListingBudget,
+    /// Listings that are read only to lease their files, or to edit them.
+    pub(super) reads: ListingBudget,
     /// Listings that are read for a whole task, which must not delay the parts of other tasks.
     pub(super) tasks: ListingBudget,
     tree_locks: TreeLocks,

@@ -14,7 +14,7 @@ use mesh30k_tasks_core::order::{AgentCall, INLINE_BYTES_MAX, RunId, Work};
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::run::{Admitted, Billing, Terms};
 use mesh30k_tasks_core::users::person::Person;
-use mesh30k_tasks_wire::{INLINE_INPUTS_MAX, OrderPayment, RunOrder};
+use mesh30k_tasks_wire::{EDITED_BYTES_MAX, INLINE_INPUTS_MAX, OrderPayment, RunOrder};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::caller::CallerKind;
 use mesh30k_types::failure::Failure;
@@ -62,8 +62,10 @@ impl AcceptedOrder {
             None if admission.is_own => Billing::Own,
             None => Billing::Free,
         };
-        let input_bytes: usize = order.inputs.iter().map(Vec::len).sum();
-        let argument_bytes = order.work.argument_bytes().saturating_add(input_bytes);
+        let argument_bytes = order
+            .work
+            .argument_bytes()
+            .saturating_add(order.inline_bytes());
         let terms = Terms {
             billing,
             token: order.token,
@@ -187,7 +189,17 @@ impl Host {
             )));
         }
 
-        let input_bytes: u64 = order.inputs.iter().map(|input| input.len() as u64).sum();
+        let edited = order.edits.iter().map(|edit| edit.base.size);
+        let edited_bytes = edited.fold(0, u64::saturating_add);
+        if order.edits.len() > order.work.mounts().len() || edited_bytes > EDITED_BYTES_MAX {
+            return Err(Failure::declined(format!(
+                "the order edits {} listings of {edited_bytes} bytes, but the limits are one for \
+                 each mount and {EDITED_BYTES_MAX}",
+                order.edits.len()
+            )));
+        }
+
+        let input_bytes = order.inline_bytes() as u64;
         if order.inputs.len() > INLINE_INPUTS_MAX || input_bytes > INLINE_BYTES_MAX {
             return Err(Failure::declined(format!(
                 "the order carries {} inputs of {input_bytes} bytes, but the limits are \

@@ -13,7 +13,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::{FuelMeter, StartGate};
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::run::{RunEvent, RunRef};
-use mesh30k_tasks_wire::RunOrder;
+use mesh30k_tasks_wire::{RunOrder, TreeEdit};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::Exit;
@@ -153,7 +153,10 @@ impl Host {
             mut order,
             admission,
         } = accepted;
-        let inline = std::mem::take(&mut order.inputs);
+        let inline = (
+            std::mem::take(&mut order.inputs),
+            std::mem::take(&mut order.edits),
+        );
         let work = &order.work;
         let _running = order.agent.map(|agent| self.services.running.enter(agent));
 
@@ -217,7 +220,7 @@ impl Host {
         &self,
         run: &HostRun,
         order: &RunOrder,
-        inline: Vec<Vec<u8>>,
+        (inline, edits): (Vec<Vec<u8>>, Vec<TreeEdit>),
         Admission { origin, payer, .. }: Admission,
     ) -> Result<RunResult, Failure> {
         let RunRef { requester, id, .. } = run.key;
@@ -238,6 +241,7 @@ impl Host {
 
         let started_us = monotonic_us();
         let _inline = self.store_inputs(run, inline).await?;
+        let _listings = self.executor.apply_edits(requester, edits).await;
         let needed = work.with_checkpoint_as_input(order.resume);
         let inputs = match &order.ticket {
             Some(ticket) => {

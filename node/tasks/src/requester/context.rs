@@ -19,6 +19,7 @@ use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::BacklogHandle;
+use super::driver::edits::SentProjects;
 use super::driver::links::Links;
 use super::error::TaskError;
 use super::free_work::FreeWork;
@@ -47,6 +48,7 @@ pub struct Context {
     pub(super) observed_waits: Mutex<ObservedWaits>,
     pub(super) observed_calls: Mutex<ObservedCalls>,
     pub(super) links: Links,
+    pub(super) sent_projects: SentProjects,
     pub(super) commitments: Commitments,
     /// Limits the tasks that unpack the files of their dependencies at the same time.
     pub(super) unpacking: Arc<tokio::sync::Semaphore>,

@@ -6,6 +6,7 @@
 pub(super) mod cache;
 mod checkpoint;
 mod deferral;
+pub(super) mod edits;
 mod effects;
 mod extra_runs;
 pub(super) mod inputs;

@@ -28,6 +28,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::backlog::BacklogHandle;
 use super::context::Context;
 use super::dependencies::{self, Dependency};
+use super::driver::edits::SentProjects;
 use super::driver::links::Links;
 use super::error::TaskError;
 use super::free_work::FreeWork;
@@ -112,6 +113,7 @@ impl Tasks {
             observed_waits: Mutex::default(),
             observed_calls: Mutex::default(),
             links: Links::default(),
+            sent_projects: SentProjects::default(),
             commitments: Commitments::default(),
             unpacking: Arc::new(tokio::sync::Semaphore::new(UNPACKING_MAX)),
             free_work,

@@ -9,6 +9,9 @@
 //!
 //! Messages are encoded with Borsh, so the order of the table's rows and of each type's fields is
 //! part of the wire format.
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod tree_edit;
 
 use std::time::Duration;
 
@@ -36,6 +39,8 @@ use mesh30k_types::job::Job;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use mesh30k_types::native::Requirements;
 use mesh30k_types::output::LogStream;
+
+pub use self::tree_edit::{EDITED_BYTES_MAX, TreeEdit};
 
 /// Maximum size of a request or response on the task lane, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = lanes::TASK.max_body_bytes();
@@ -280,8 +285,10 @@ pub struct RunOrder {
     pub payment: Option<OrderPayment>,
     /// Permission to fetch the work's blobs. A node's own run needs none.
     pub ticket: Option<Ticket>,
-    /// The contents of the part's own inputs, if they are small.
+    /// The contents of the part's own inputs and of a project's edited files, if they are small.
     pub inputs: Vec<Vec<u8>>,
+    /// Give the listings of a project's mounts, from those of its last run on this host.
+    pub edits: Vec<TreeEdit>,
     /// For an attached agent: who waits for the result, and for how long.
     pub chain: CallChain,
     /// Determines the priority of the run.
@@ -297,6 +304,12 @@ pub struct RunOrder {
 }
 
 impl RunOrder {
+    /// Returns the size of what the order carries so that the host need not fetch it.
+    pub fn inline_bytes(&self) -> usize {
+        let edits = self.edits.iter().map(TreeEdit::encoded_bytes);
+        self.inputs.iter().map(Vec::len).chain(edits).sum()
+    }
+
     /// Returns what happens to the run if more important work needs its resources.
     pub fn giving_way(&self) -> GivingWay {
         match &self.work {

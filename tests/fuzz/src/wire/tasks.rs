@@ -135,6 +135,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
             signature,
         }),
         inputs: vec![b"a".to_vec()],
+        edits: Vec::new(),
         is_held: false,
         may_restart: true,
         resume: None,

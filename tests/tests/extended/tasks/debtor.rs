@@ -143,6 +143,7 @@ fn order(agent: &AttachedRow, ticket: &[u8]) -> RunOrder {
         }),
         ticket: Some(decoded(ticket)),
         inputs: vec![INPUT.to_vec()],
+        edits: Vec::new(),
         chain: CallChain {
             remaining_ms: None,
             callers: Vec::new(),

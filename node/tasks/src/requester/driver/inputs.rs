@@ -15,6 +15,7 @@ use mesh30k_types::caller::Payer;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 
+use super::edits::Inline;
 use crate::executor::{Inputs, Origin};
 use crate::requester::backlog::HeldReservation;
 use crate::requester::shared_task::SharedTask;
@@ -32,7 +33,7 @@ pub(crate) struct RunInputs {
     /// The checkpoint from which the run continues.
     _resumed: Vec<BlobLease>,
     /// The contents of the small inputs, until the order takes them.
-    inline: Vec<Vec<u8>>,
+    inline: Inline,
     origin: Origin,
     /// The resources that the host holds for this run.
     grant: Option<HeldReservation>,
@@ -70,9 +71,13 @@ impl SharedTask {
         })?;
         let resumed = self.lease_resumed(spec).await?;
         let (origin, inline) = if spec.target.candidate.is_local {
-            (self.admit_here(spec)?, Vec::new())
+            (self.admit_here(spec)?, Inline::default())
         } else {
-            (Origin::OWN, self.small_inputs(&spec.work, &blobs).await?)
+            let small = self.small_inputs(&spec.work, &blobs).await?;
+            (
+                Origin::OWN,
+                Box::pin(self.with_edits(small, &spec.work, spec.host())).await,
+            )
         };
 
         Ok(RunInputs {
@@ -110,7 +115,8 @@ impl SharedTask {
             agent: spec.target.agent,
             payment,
             ticket: is_remote.then(|| self.context.ticket(spec.host(), &needed, TICKET_VALID)),
-            inputs: std::mem::take(&mut inputs.inline),
+            inputs: std::mem::take(&mut inputs.inline.inputs),
+            edits: std::mem::take(&mut inputs.inline.edits),
             chain: self.task.chain(),
             purpose: options.purpose.unwrap_or_default(),
             token: submission.token_name,

@@ -96,7 +96,7 @@ impl Context {
         age_ms: Option<u64>,
     ) {
         let (_, on) = follower.attempt;
-        plan.order_bytes += follower.order.inputs.iter().map(Vec::len).sum::<usize>();
+        plan.order_bytes += follower.order.inline_bytes();
         self.with_link(on.host, |entry| {
             entry.followers.insert(id, follower);
             match age_ms {
@@ -301,9 +301,11 @@ impl Entry {
                 .and_then(|()| self.followers.get_mut(&id))
                 .map(|follower| {
                     let inputs = std::mem::take(&mut follower.order.inputs);
+                    let edits = std::mem::take(&mut follower.order.edits);
                     (
                         RunOrder {
                             inputs,
+                            edits,
                             ..follower.order.clone()
                         },
                         follower.origin,
