@@ -12,6 +12,7 @@ mod inputs;
 pub(crate) mod lan;
 mod notebooks;
 mod placement;
+mod projects;
 mod ranks;
 mod real_programs;
 mod records;

@@ -27,6 +27,7 @@ const TIMES_ETCD_MAX: f64 = 2.5;
 const PARTS: u32 = 1_000;
 const SLOWDOWN_OF_DISTANT_PARTS_MAX: f64 = 1.3;
 const ROUND_TRIPS_PER_RUN_MAX: f64 = 2.5;
+const ROUND_TRIPS_PER_EDIT_MAX: f64 = 4.0;
 const TRANSACTIONS_MAX: usize = 100;
 /// Longer than a leader's lease and the block interval.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -310,6 +311,43 @@ fn free_tasks_need_few_round_trips() {
 
     assert!(round_trips <= ROUND_TRIPS_PER_RUN_MAX, "{round_trips:.2}");
     assert!(slowdown <= SLOWDOWN_OF_DISTANT_PARTS_MAX, "{slowdown:.2}");
+}
+
+#[test]
+#[ignore = "checks timings: make soak"]
+fn edited_project_needs_few_round_trips() {
+    const ROUND_TRIP_MS: u32 = 80;
+    const CREATE: &str =
+        "mkdir project; cd project; for n in $(seq 5000); do seq $n $((n + 99)) >$n.txt; done
+        git init -q; git add .; git -c user.name=a -c user.email=a@b commit -qm first";
+    const EDIT_AND_RUN: &str = "cd project; date +%N >>1.txt; began=$(date +%s%N)
+        mesh30k run --host host --project -- true; echo $(($(date +%s%N) - began))";
+
+    let mesh = DistantHost::start(None);
+    let laptop = &mesh.sites[2];
+    let edit_seconds = || {
+        laptop
+            .script(EDIT_AND_RUN, TRANSFER_TIMEOUT)
+            .parse::<f64>()
+            .unwrap()
+            / 1e9
+    };
+    laptop.script(CREATE, TRANSFER_TIMEOUT);
+    edit_seconds();
+
+    let [near_s, far_s] = [0, ROUND_TRIP_MS].map(|round_trip_ms| {
+        let link = Link {
+            round_trip_ms,
+            ..Link::default()
+        };
+        mesh.emulator.set(&[Link::default(), link]);
+        after_pause(edit_seconds)
+    });
+    let round_trips = (far_s - near_s) * 1e3 / f64::from(ROUND_TRIP_MS);
+    println!(
+        "| one edit in 5,000 files | {near_s:.3} s | {far_s:.3} s | {round_trips:.2} round trips |"
+    );
+    assert!(round_trips <= ROUND_TRIPS_PER_EDIT_MAX, "{round_trips:.2}");
 }
 
 /// Reads the task as untyped JSON, so that it can also measure an older binary.
