@@ -54,6 +54,19 @@ pub async fn call_with<T: Table, R: Request<T>>(
     request: R,
     options: CallOptions<'_>,
 ) -> Result<R::Answer, RequestError> {
+    let decode = |answer: Bytes| R::decode_answer(&answer).map_err(|error| error.to_string());
+    call_decoding(control, peer, request, options, decode).await
+}
+
+/// Like [`call_with`], but `decode` reads the answer, and can keep a part of it without a copy. Its
+/// error says why the answer is malformed.
+pub async fn call_decoding<T: Table, R: Request<T>, A>(
+    control: &Control,
+    peer: PeerId,
+    request: R,
+    options: CallOptions<'_>,
+    decode: impl FnOnce(Bytes) -> Result<A, String>,
+) -> Result<A, RequestError> {
     let lane = options.lane.unwrap_or(T::LANE);
     let service_time = options.service_time.unwrap_or(R::SERVICE_TIME);
     let span = tracing::debug_span!("request", name = R::NAME);
@@ -75,9 +88,7 @@ pub async fn call_with<T: Table, R: Request<T>>(
         Some(framing) => framing.unframe(response).inspect_err(log)?,
         None => response,
     };
-    R::decode_answer(&answer)
-        .map_err(|error| RequestError::Malformed {
-            reason: error.to_string(),
-        })
+    decode(answer)
+        .map_err(|reason| RequestError::Malformed { reason })
         .inspect_err(log)
 }
