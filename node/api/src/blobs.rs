@@ -77,6 +77,15 @@ pub struct BlobQuery {
     pub all: bool,
 }
 
+/// The query of `GET /v1/blobs/{hash}/content`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ContentQuery {
+    /// The client checks the hash itself, so the node need not. Otherwise, the response to a damaged
+    /// blob ends before its declared length.
+    pub client_verifies: bool,
+}
+
 /// The pinned blobs and hosted replicas of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BlobList {

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `store` | plain files under a quota, with [`BlobLease`]s, LRU eviction and damage detection |
 //! | `ticket` | the signed capability that lets one node read another node's blobs |
-//! | `transfer` | verified, resumable downloads from several holders |
+//! | `transfer` | verified, resumable downloads from several holders, of only the blocks that no [`LocalCopy`] has |
 //! | `replication` | pins, replicas on other nodes, and the records that locate public blobs |
 //! | `server` | answers other nodes' requests |
 //!
@@ -23,8 +23,11 @@
 //!   then get tickets.
 //! - **A blob's content grants no access.** A ticket covers the files that a blob lists only if the
 //!   owner declares the blob to be a directory.
-//! - **Only verified bytes are written or sent.** Each 16 KiB block is checked against the hash
-//!   with a Merkle proof.
+//! - **Only verified bytes are written.** The receiver checks each 16 KiB block against the hash
+//!   with a Merkle proof. That includes the blocks that it takes from a local copy.
+//! - **A sender does not hash a large blob again** that this process has verified, unless its file
+//!   has changed or a reader has rejected the range. It then finds its own damage, and rebuilds the
+//!   outboard or drops the blob.
 //! - **A leased blob is never evicted.**
 //! - **A full quota never loses a result.** A result that is waiting for its requester is exempt
 //!   from the quota; see [`Blobs::import_result`].
@@ -33,9 +36,11 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod blocking;
+mod buffers;
 mod error;
 mod group_commit;
 mod handle;
+mod read_answer;
 mod replication;
 mod server;
 mod store;

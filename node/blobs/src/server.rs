@@ -1,6 +1,7 @@
 //! The serving side of the blob lane, including all access checks.
 
-use std::ops::Range;
+mod reads;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,12 +20,12 @@ use parking_lot::Mutex;
 
 use crate::blocking::on_pool;
 use crate::replication::{HostedReplicas, Pins, Providers};
-use crate::store::{BLOCK_BYTES, BlobLease, Store};
+use crate::store::{BlobLease, Store};
 use crate::ticket::{ANY_NODE, Ticket, Tickets, file_only, revocable};
 use crate::transfer::{HOLDERS_MAX, Transfer};
 use crate::wire::{
-    Announce, BlobRequest, Claim, Confirm, Data, Find, Found, GetProviders, Locate, Purchase,
-    READ_BYTES_MAX, Read, Release, ReplicaOrder, ReplicaStatus, SaleStatus,
+    Announce, BlobRequest, Claim, Confirm, Find, Found, GetProviders, Locate, Purchase, ReadPack,
+    ReadProof, Release, ReplicaOrder, ReplicaStatus, SaleStatus,
 };
 
 /// Maximum number of threads that answer requests.
@@ -129,9 +130,11 @@ impl Server {
         };
 
         let quota = match request {
-            BlobRequest::Read { .. } | BlobRequest::Locate { .. } | BlobRequest::Confirm { .. } => {
-                &access::BLOB_READ.quota
-            }
+            BlobRequest::Read { .. }
+            | BlobRequest::ReadProof { .. }
+            | BlobRequest::ReadPack { .. }
+            | BlobRequest::Locate { .. }
+            | BlobRequest::Confirm { .. } => &access::BLOB_READ.quota,
             BlobRequest::Find { .. } | BlobRequest::Replicate(_) | BlobRequest::Release { .. } => {
                 &access::BLOB_MANAGE.quota
             }
@@ -152,9 +155,12 @@ impl Server {
         supervise::spawn("blob-request", async move {
             // This may wait for another node, so it must not hold a reader thread.
             let is_revoked = match &request {
-                BlobRequest::Read { claim, .. } | BlobRequest::Locate { claim } => {
-                    !server.is_still_granted(sender, claim).await
+                BlobRequest::Read { claim, .. }
+                | BlobRequest::ReadProof { claim, .. }
+                | BlobRequest::ReadPack {
+                    directory: claim, ..
                 }
+                | BlobRequest::Locate { claim } => !server.is_still_granted(sender, claim).await,
                 _ => false,
             };
 
@@ -255,8 +261,19 @@ impl Server {
                 denial.clone()
             }
             BlobRequest::Confirm { claim } => Confirm::answer(&self.confirm(&claim)),
-            BlobRequest::Read { claim, start, end } => {
-                Read::answer(&self.read(sender, &claim, start..end))
+            BlobRequest::Read {
+                claim,
+                start,
+                end,
+                verify,
+            } => self
+                .read(sender, &claim, &(start..end), verify)
+                .unwrap_or_else(|| denial.clone()),
+            BlobRequest::ReadProof { claim, start, end } => {
+                ReadProof::answer(&self.read_proof(sender, &claim, &(start..end)))
+            }
+            BlobRequest::ReadPack { directory, files } => {
+                ReadPack::answer(&self.read_pack(sender, &directory, &files))
             }
             BlobRequest::Locate { claim } => Locate::answer(&self.locate(sender, &claim)),
             BlobRequest::Find { hash } => Find::answer(&self.find(sender, &hash)),
@@ -337,53 +354,6 @@ impl Server {
             trees.remove_lru();
         }
         Some(files)
-    }
-
-    fn read(&self, sender: NodeId, claim: &Claim, range: Range<u64>) -> Option<Data> {
-        let size = claim.blob.size;
-        let bytes = range.end.saturating_sub(range.start);
-        if !(1..=READ_BYTES_MAX).contains(&bytes) {
-            tracing::debug!(node = %sender, bytes, limit_bytes = READ_BYTES_MAX, "refused a read of invalid size");
-            return None;
-        }
-
-        let is_aligned =
-            |offset: u64| offset == size || (offset < size && offset.is_multiple_of(BLOCK_BYTES));
-        let lease = self.authorise(sender, claim)?;
-        if !is_aligned(range.start) || !is_aligned(range.end) {
-            log_refusal(
-                sender,
-                &claim.blob.hash,
-                "the range does not consist of whole blocks",
-            );
-            return None;
-        }
-
-        // Get the download before checking for completion. It ends only after the blob is complete,
-        // so at least one of the two is seen.
-        let partial = lease.partial();
-        let (available, encoded) = if lease.is_complete() {
-            (
-                size,
-                self.store.ok_or_log(self.store.encode(&lease, &range))?,
-            )
-        } else {
-            let partial = partial?;
-            let available = partial.available();
-            let Some(encoded) = partial.encode(&range) else {
-                return Some(Data {
-                    available,
-                    encoded: None,
-                });
-            };
-            (available, encoded)
-        };
-
-        self.store.metrics.sent_bytes.inc_by(bytes);
-        Some(Data {
-            available,
-            encoded: Some(encoded),
-        })
     }
 
     /// Returns other holders for `sender`: the most recent nodes that started this download before

@@ -12,6 +12,11 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum content per response, in bytes.
 pub(crate) const READ_BYTES_MAX: u64 = 512 << 10;
+/// Maximum content that one requested proof covers, in bytes. The proof then has 128 KiB.
+pub(crate) const PROVEN_BYTES_MAX: u64 = 32 << 20;
+/// Limits of a pack: the number of its files, and their total size in bytes.
+pub(crate) const PACK_FILES_MAX: usize = 512;
+pub(crate) const PACK_BYTES_MAX: u64 = 256 << 10;
 /// Maximum number of hashes in a ticket. A job needs at most 18, and every download has its own
 /// copy of the ticket.
 const BLOBS_MAX: u32 = 32;
@@ -74,8 +79,9 @@ pub(crate) struct ReplicaOrder {
 requests! {
     /// The answer `None` denies a request. It does not say whether the blob exists.
     pub(crate) enum BlobRequest on lanes::BLOB {
-        /// Asks for the bytes `start..end`, which must be whole blocks.
-        Read { claim: Claim, start: u64, end: u64 } -> Option<Data>, within DISK_TIME;
+        /// Asks for the bytes `start..end`, which must be whole blocks. With `verify`, the holder
+        /// checks them first, and so finds damage in its copy.
+        Read { claim: Claim, start: u64, end: u64, verify: bool } -> Option<Data>, within DISK_TIME;
         /// Tells the owner that the sender is fetching a blob, and asks for other holders.
         Locate { claim: Claim } -> Option<Vec<NodeId>>, within DISK_TIME;
         /// Asks for a ticket to a blob that its owner shares with the sender.
@@ -92,15 +98,28 @@ requests! {
         GetProviders { hash: Hash } -> Option<Vec<NodeId>>, within DISK_TIME;
         /// Asks the owner whether it still shares a blob with the grantee of a reader's ticket.
         Confirm { claim: Claim } -> Option<()>, within DISK_TIME;
+        /// Like `Read`, but asks only for the proof, which has the hash of each block.
+        ReadProof { claim: Claim, start: u64, end: u64 } -> Option<Vec<u8>>, within DISK_TIME;
+        /// Asks for files of a directory that have one block each.
+        ReadPack { directory: Claim, files: Vec<BlobRef> } -> Option<Pack>, within DISK_TIME;
     }
 }
 
+/// The module `read_answer` depends on the order of these fields.
 #[derive(Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) struct Data {
     /// The holder has this many bytes from the start of the blob.
     pub(crate) available: u64,
-    /// The range in the bao encoding. `None` if the holder has not downloaded it yet.
+    /// The range's proof and content. `None` if the holder has not downloaded it yet.
     pub(crate) encoded: Option<Vec<u8>>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub(crate) struct Pack {
+    /// For each requested file, whether the directory lists it and the holder has it.
+    pub(crate) is_present: Vec<bool>,
+    /// The present files, one after another.
+    pub(crate) content: Vec<u8>,
 }
 
 #[derive(Debug, BorshSerialize, BorshDeserialize)]

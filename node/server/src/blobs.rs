@@ -15,7 +15,7 @@ use axum::{Extension, Json};
 use futures::StreamExt as _;
 use mesh30k_api::blobs::{
     BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobEviction, BlobFetch, BlobList, BlobPin,
-    BlobQuery, BlobRefs, BlobRow, EvictedBlobs, FetchProgress, NodeBlobs,
+    BlobQuery, BlobRefs, BlobRow, ContentQuery, EvictedBlobs, FetchProgress, NodeBlobs,
 };
 use mesh30k_api::calls::Content as JsonContent;
 use mesh30k_api::routes;
@@ -237,9 +237,12 @@ async fn show(
 async fn content(
     State(state): State<ApiState>,
     Segment(hash): Segment<String>,
+    Params(query): Params<ContentQuery>,
 ) -> Result<Content, ApiError> {
     let blobs = blobs(&state)?;
-    Ok(blocking(move || blobs.open(&hash).map(|lease| Content::new(&blobs, lease))).await??)
+    let store = blobs.clone();
+    let lease = blocking(move || store.open(&hash)).await??;
+    Ok(Content::new(&blobs, lease, !query.client_verifies))
 }
 
 async fn fetch(
@@ -384,7 +387,7 @@ impl OperationInput for Upload {
 pub(super) struct Content(Response);
 
 impl Content {
-    pub(super) fn new(blobs: &Blobs, lease: BlobLease) -> Self {
+    fn new(blobs: &Blobs, lease: BlobLease, verify: bool) -> Self {
         let length = lease.blob().size.to_string();
         let headers = [
             (header::CONTENT_TYPE, OCTET_STREAM.to_owned()),
@@ -394,7 +397,7 @@ impl Content {
             (
                 headers,
                 Extension(FromDisk),
-                axum::body::Body::from_stream(blobs.read(lease)),
+                axum::body::Body::from_stream(blobs.read(lease, verify)),
             )
                 .into_response(),
         )

@@ -1,8 +1,9 @@
 //! `mesh30k node blob`: storing, sharing and replicating files.
 
-use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{FileExt as _, symlink};
+use std::{fs, io};
 
+use mesh30k_api::routes;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_tests::cli::{CommandOutput, Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
@@ -75,6 +76,37 @@ fn directory_reaches_another_node_only_once_it_is_public() {
     assert!(succeeds(blob(&shell, &mesh, 1, "list")).contains("site/"));
     succeeds(blob(&shell, &mesh, 1, &format!("remove {hash}")));
     assert!(!succeeds(blob(&shell, &mesh, 1, "list --all")).contains(&Hash::of(&large).short()));
+}
+
+#[test]
+fn silent_damage_fails_the_download_and_is_dropped() {
+    let home = tempfile::tempdir().unwrap();
+    let mesh = TestMesh::start(1, 1, 4);
+    let shell = Shell::of(home.path(), &mesh);
+    let owner = mesh.api(1).as_owner().unwrap();
+    let me = mesh.status(1).unwrap().node.unwrap();
+    let put_damaged = |byte: u8| {
+        let blob = owner.put_blob_bytes(&vec![byte; 1 << 20]).unwrap();
+        let name = format!("blobs/{me}/{}-{}", blob.hash, blob.size);
+        let path = mesh.node(1).data_dir.join(name);
+        // A failing disk does not change the modification time.
+        let file = fs::File::options().write(true).open(path).unwrap();
+        let modified = file.metadata().unwrap().modified().unwrap();
+        file.write_all_at(b"!", blob.size - 1).unwrap();
+        file.set_modified(modified).unwrap();
+        blob
+    };
+
+    let damaged = put_damaged(1);
+    let get = format!("get {} --out copy", damaged.hash);
+    fails(&blob(&shell, &mesh, 1, &get), "damaged");
+    assert!(!home.path().join("copy").exists());
+    assert_eq!(owner.missing_blobs(vec![damaged]).unwrap(), [damaged]);
+
+    // A client that does not check the hash gets a response that is cut off.
+    let request = routes::BLOB_CONTENT.at(&put_damaged(2).hash);
+    let mut content = owner.call_stream(request).unwrap().unwrap();
+    io::copy(&mut content, &mut io::sink()).unwrap_err();
 }
 
 #[test]

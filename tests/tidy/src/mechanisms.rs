@@ -42,10 +42,6 @@ const MECHANISMS: &[Mechanism] = &[
                 "consensus/src/finality/sign_file.rs",
                 "stores a validator's sign-log, below the node's crates",
             ),
-            (
-                "node/blobs/src/handle/streams.rs",
-                "collects an upload in a temporary file",
-            ),
             ("testnet/src/process.rs", "redirects a node's log"),
             ("testnet/bench/src/tasks/map.rs", "extends a task's input"),
             (

@@ -157,6 +157,14 @@ routes! {
     /// Download a part's output archive
     PART_OUTPUT: GET "/v1/tasks/{id}/parts/{part}/output", FollowWork + via,
         at tasks::PartPath, query tasks::OutputParams => Raw;
+    /// Hash a range of a part's output archive
+    PART_OUTPUT_HASH: GET "/v1/tasks/{id}/parts/{part}/output-hash", FollowWork + via,
+        at tasks::PartPath, query tasks::RangeParams => mesh30k_ledger::types::Hash;
+    /// Follow the stdout and stderr of a running part
+    LIVE_OUTPUT: GET "/v1/tasks/{id}/parts/{part}/live", FollowWork + via,
+        at tasks::PartPath, query tasks::LiveParams => Raw;
+    /// Send the stdin of a task that is already running
+    SEND_STDIN: POST "/v1/tasks/{id}/stdin", SubmitTasks, at Text, with Raw => tasks::TaskStatus;
     /// Read the last output of attempts without a result
     STOPPED_LOGS: GET "/v1/tasks/{id}/stopped-logs", FollowWork + via,
         at Text, query tasks::StoppedParams => tasks::StoppedLogs;
@@ -226,7 +234,8 @@ routes! {
     /// Get a blob's size and settings
     BLOB: GET "/v1/blobs/{hash}", StageJobs + via, at Text => blobs::BlobRow;
     /// Read a blob
-    BLOB_CONTENT: GET "/v1/blobs/{hash}/content", Administer + via, at Text => Raw;
+    BLOB_CONTENT: GET "/v1/blobs/{hash}/content", Administer + via,
+        at Text, query blobs::ContentQuery => Raw;
     /// Get the progress of a fetch, by the blob's full hash
     FETCH_PROGRESS: GET "/v1/blobs/{hash}/fetch", Administer + via, at Hash => blobs::FetchProgress;
     /// Fetch a file or directory from other nodes, and wait for it

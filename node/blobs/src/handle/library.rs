@@ -221,11 +221,7 @@ impl Blobs {
             let store = &blobs.store;
             let mut own = Vec::new();
             for lease in leases {
-                own.push(if lease.owner() == store.me {
-                    lease
-                } else {
-                    store.adopt(lease)?
-                });
+                own.push(blobs.adopt(lease)?);
             }
             for lease in &own {
                 store.protect_upload(lease);

@@ -28,7 +28,7 @@ use crate::replication::{HostedReplicas, Pins, Repair};
 use crate::server::{DeliveryNode, MustRefuse, Server};
 use crate::store::{BlobLease, Capacity, LeasedTree, Store, TempFile, distinct_files};
 use crate::ticket::{Ticket, Tickets, file_only};
-use crate::transfer::{LocalCopy, Transfer};
+use crate::transfer::{Listed, LocalCopy, Reuse, Transfer};
 
 /// The value of [`BlobParts::stall_timeout`] in a node.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -216,7 +216,7 @@ impl Blobs {
     /// Leases an already stored blob as a result, like [`Self::import_result`]. After a restart,
     /// call this within the first minute, during which no blob is evicted.
     ///
-    /// It checks only the size. Other nodes receive only verified blocks, but a local reader must
+    /// It checks only the size. Other nodes verify what they receive, but a local reader must
     /// use [`Self::get`].
     #[must_use]
     pub fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<BlobLease> {
@@ -362,10 +362,7 @@ impl Blobs {
         blob: BlobRef,
         holders: &[NodeId],
     ) -> Result<BlobLease, BlobError> {
-        self.check_ticket(ticket, &blob)?;
-        let holders = self.with_replicas(ticket, &blob, holders);
-        self.transfer
-            .fetch(ticket, None, blob, &holders, ticket.owner)
+        self.fetch_with_copies(ticket, blob, holders, Vec::new())
             .await
     }
 
@@ -381,8 +378,12 @@ impl Blobs {
         holders: &[NodeId],
         copies: Vec<LocalCopy>,
     ) -> Result<BlobLease, BlobError> {
-        drop(copies);
-        self.fetch(ticket, blob, holders).await
+        self.check_ticket(ticket, &blob)?;
+        let holders = self.with_replicas(ticket, &blob, holders);
+        let reuse = Reuse::Copies(copies);
+        self.transfer
+            .fetch(ticket, None, blob, &holders, ticket.owner, reuse)
+            .await
     }
 
     /// Makes a blob that was fetched for another owner one of this node's own, without copying or
@@ -400,6 +401,9 @@ impl Blobs {
     /// Like [`Self::fetch`], but also fetches the files of a directory. The first lease is that of
     /// the listing.
     ///
+    /// If a large file has the path of one in an earlier directory of the same owner, only its
+    /// changed blocks are downloaded.
+    ///
     /// # Errors
     /// Also fails if `root` is not a directory, or if the ticket names it only as a file.
     pub async fn fetch_tree(
@@ -415,7 +419,7 @@ impl Blobs {
         let holders = self.with_replicas(ticket, &root, holders);
         let leases = self
             .transfer
-            .fetch_files(ticket, lease, distinct_files(&tree), &holders, ticket.owner)
+            .fetch_files(ticket, lease, Listed::of(&tree), &holders, ticket.owner)
             .await?;
         Ok((tree, leases))
     }

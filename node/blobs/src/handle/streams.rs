@@ -2,20 +2,24 @@
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{Read as _, Write as _};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::try_join;
 use futures::{Stream, StreamExt as _, stream};
 use mesh30k_types::blob::BlobRef;
+use tokio::sync::mpsc;
 
 use super::Blobs;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::store::{BlobLease, Protection, Retention, quota_bytes};
+use crate::store::{BlobLease, Draft, Protection, Retention, Store, encoded_bytes, quota_bytes};
 
 /// Bytes read or written at a time.
-const CHUNK_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 512 << 10;
+/// An upload starts to sync its file after this many more bytes.
+const SYNC_STEP_BYTES: u64 = 32 << 20;
 
 impl Blobs {
     /// Returns whether one of this node's blobs is absent, evictable or protected. Does not update
@@ -67,44 +71,62 @@ impl Blobs {
     /// Fails if the stream does, or as soon as the quota or the disk is full.
     pub async fn upload<E: Display>(
         &self,
-        mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<BlobRef, BlobError> {
-        let temp = Arc::new(self.store.temp_file());
-        let mut size = 0;
-        loop {
-            let mut chunk = Vec::new();
-            while chunk.len() < CHUNK_BYTES
-                && let Some(bytes) = body.next().await
-            {
-                chunk.extend_from_slice(
-                    &bytes.map_err(|error| {
-                        BlobError::Invalid(format!("the upload failed: {error}"))
-                    })?,
-                );
+        // Most uploads are then pinned or used by a task, and both wait for the disk. So let the
+        // disk work while the upload still arrives.
+        let (sync, mut files) = mpsc::channel::<File>(1);
+        let syncing = async {
+            while let Some(file) = files.recv().await {
+                on_pool(move || Ok(file.sync_data()?)).await?;
             }
-            size += chunk.len() as u64;
+            Ok(())
+        };
+        let ((draft, last_chunk), ()) =
+            try_join(self.write_full_chunks(body, sync), syncing).await?;
 
+        let store = Arc::clone(&self.store);
+        on_pool(move || {
+            let draft = append(&store, draft, &last_chunk)?;
+            let lease = store.finish_draft(store.me, draft)?;
+            store.protect_upload(&lease);
+            Ok(lease.blob())
+        })
+        .await
+    }
+
+    /// Hashes and writes each full chunk of `body` while the next one arrives. Returns the draft, if
+    /// there was such a chunk, and the remaining bytes. Sends the file to `sync` now and then.
+    async fn write_full_chunks<E: Display>(
+        &self,
+        mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+        sync: mpsc::Sender<File>,
+    ) -> Result<(Option<Draft>, Vec<u8>), BlobError> {
+        let mut draft = None;
+        let mut next_sync_bytes = SYNC_STEP_BYTES;
+        let mut chunk = receive_chunk(&mut body, Vec::new()).await?;
+        let mut spare = Vec::new();
+        while chunk.len() >= CHUNK_BYTES {
             let store = Arc::clone(&self.store);
-            let temp = Arc::clone(&temp);
-            let write = move || {
-                File::options()
-                    .append(true)
-                    .create(true)
-                    .open(temp.path())?
-                    .write_all(&chunk)?;
+            let writing = on_pool(move || {
+                let draft = append(&store, draft, &chunk)?;
+                store.make_room(draft.size(), 0)?;
+                Ok((draft, chunk))
+            });
+            let ((grown, written), next) =
+                try_join(writing, receive_chunk(&mut body, spare)).await?;
+            chunk = next;
+            spare = written;
 
-                // A full chunk means that more may follow. A shorter one ends the upload.
-                if chunk.len() >= CHUNK_BYTES {
-                    return store.make_room(size, 0).map(|()| None);
-                }
-                let lease = store.import(store.me, temp.path())?;
-                store.protect_upload(&lease);
-                Ok(Some(lease.blob()))
-            };
-            if let Some(blob) = on_pool(write).await? {
-                return Ok(blob);
+            if grown.size() >= next_sync_bytes
+                && let Ok(slot) = sync.try_reserve()
+            {
+                slot.send(grown.file().try_clone()?);
+                next_sync_bytes = grown.size() + SYNC_STEP_BYTES;
             }
+            draft = Some(grown);
         }
+        Ok((draft, chunk))
     }
 
     /// Like [`Self::upload`], for many small blobs.
@@ -125,40 +147,71 @@ impl Blobs {
         .await
     }
 
-    /// Streams a blob's content. If the blob is damaged, it is dropped and the stream fails before
-    /// its last chunk.
+    /// Streams a blob's content. If the blob is found damaged, it is dropped and the stream fails
+    /// before the damaged chunk.
+    ///
+    /// Without `verify`, a blob that this process has verified is not hashed again unless its file
+    /// has changed. The reader must then check the hash itself.
     pub fn read(
         &self,
         lease: BlobLease,
+        verify: bool,
     ) -> impl Stream<Item = Result<Bytes, BlobError>> + Send + use<> {
-        let start = Some((Arc::clone(&self.store), lease, None, blake3::Hasher::new()));
-        stream::try_unfold(start, |state| {
-            on_pool(move || {
-                let Some((store, lease, file, mut hasher)) = state else {
-                    return Ok(None);
-                };
-                let file: File = match file {
-                    Some(file) => file,
-                    None => File::open(lease.path())?,
-                };
-
-                let mut chunk =
-                    Vec::with_capacity(lease.blob().size.min(CHUNK_BYTES as u64) as usize);
-                (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
-                if hasher.update(&chunk).count() < lease.blob().size && !chunk.is_empty() {
-                    return Ok(Some((
-                        chunk.into(),
-                        Some((store, lease, Some(file), hasher)),
-                    )));
-                }
-
-                // Hold back the last chunk until the hash is verified.
-                if hasher.finalize() != lease.blob().hash.0 {
-                    store.verify(&lease);
-                    return Err(BlobError::Missing(lease.blob().hash));
-                }
-                Ok(Some((chunk.into(), None)))
+        let store = Arc::clone(&self.store);
+        let size = lease.blob().size;
+        stream::iter((0..size).step_by(CHUNK_BYTES))
+            .map(move |start| {
+                let store = Arc::clone(&store);
+                let lease = lease.clone();
+                let range = start..size.min(start + CHUNK_BYTES as u64);
+                on_pool(move || read_chunk(&store, &lease, &range, verify))
             })
-        })
+            // The next chunk is read while this one is sent.
+            .buffered(2)
+    }
+}
+
+/// Replaces the content of `chunk` with the next bytes of `body`. Only the last chunk has fewer than
+/// [`CHUNK_BYTES`].
+async fn receive_chunk<E: Display>(
+    body: &mut (impl Stream<Item = Result<Bytes, E>> + Unpin),
+    mut chunk: Vec<u8>,
+) -> Result<Vec<u8>, BlobError> {
+    chunk.clear();
+    while chunk.len() < CHUNK_BYTES
+        && let Some(bytes) = body.next().await
+    {
+        let bytes =
+            bytes.map_err(|error| BlobError::Invalid(format!("the upload failed: {error}")))?;
+        chunk.extend_from_slice(&bytes);
+    }
+    Ok(chunk)
+}
+
+/// Appends to a draft, and begins it if necessary.
+fn append(store: &Store, draft: Option<Draft>, bytes: &[u8]) -> Result<Draft, BlobError> {
+    let mut draft = match draft {
+        Some(draft) => draft,
+        None => store.begin_draft()?,
+    };
+    draft.write(bytes)?;
+    Ok(draft)
+}
+
+fn read_chunk(
+    store: &Store,
+    lease: &BlobLease,
+    range: &Range<u64>,
+    verify: bool,
+) -> Result<Bytes, BlobError> {
+    let blob = lease.blob();
+    let length = encoded_bytes(blob.size, range);
+    match store
+        .buffers
+        .filled(length, |out| store.encode(lease, range, verify, out))
+    {
+        Ok(encoded) => Ok(encoded.slice(length - (range.end - range.start) as usize..)),
+        Err(_) if !lease.is_complete() => Err(BlobError::Missing(blob.hash)),
+        Err(error) => Err(error.into()),
     }
 }

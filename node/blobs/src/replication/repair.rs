@@ -251,7 +251,14 @@ impl Repair {
             tree,
             blob: sample,
         };
-        match self.transfer.ask(host, Read { claim, start, end }).await {
+        // A host that finds its replica damaged drops it.
+        let read = Read {
+            claim,
+            start,
+            end,
+            verify: true,
+        };
+        match self.transfer.ask(host, read).await {
             Ok(Some(Data {
                 encoded: Some(encoded),
                 ..

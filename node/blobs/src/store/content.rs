@@ -13,8 +13,9 @@ use mesh30k_platform::files::set_aside;
 use mesh30k_types::blob::BlobRef;
 
 use super::Store;
-use super::bao::{self, BLOCK_BYTES, BaoFile, Verified};
 use super::lease::{BlobLease, OUTBOARD, PARTIAL, Stamp, stamp};
+use super::merkle::{BLOCK_BYTES, Proof, Verified, proof_bytes};
+use super::outboard::{BlobFiles, OutboardWriter};
 use super::partial::Partial;
 use crate::blocking::in_place;
 use crate::error::BlobError;
@@ -30,9 +31,9 @@ impl Store {
         if blob.size <= BLOCK_BYTES {
             return self.write_in_place(&self.reserve(owner, blob)?, bytes);
         }
-        let file = self.temp_file();
-        fs::write(file.path(), bytes)?;
-        self.import(owner, file.path())
+        let mut draft = self.begin_draft()?;
+        draft.write(bytes)?;
+        self.finish_draft(owner, draft)
     }
 
     /// Hashes a file and moves it into the store.
@@ -50,9 +51,7 @@ impl Store {
         path: &Path,
         reserve: impl FnOnce(BlobRef) -> Result<BlobLease, BlobError>,
     ) -> Result<BlobLease, BlobError> {
-        let file = File::open(path)?;
-        let outboard = self.temp_file();
-        let blob = bao::hash(&file, file.metadata()?.len(), outboard.path())?;
+        let (blob, outboard) = OutboardWriter::hash_file(File::open(path)?, self.temp_file())?;
         self.install(&reserve(blob)?, path, Some(outboard.path()))
     }
 
@@ -60,9 +59,9 @@ impl Store {
     pub(crate) fn finish_block(
         &self,
         lease: &BlobLease,
-        block: &Verified,
+        block: &Verified<'_>,
     ) -> Result<(), BlobError> {
-        self.write_in_place(lease, &block.content).map(drop)
+        self.write_in_place(lease, block.content).map(drop)
     }
 
     /// Writes a blob of at most one block. It needs no temporary file, because nothing reads an
@@ -124,7 +123,7 @@ impl Store {
 
     /// Moves verified files into place. If an intact copy already exists, it is kept instead,
     /// because it may have been synced to disk.
-    fn install(
+    pub(super) fn install(
         &self,
         lease: &BlobLease,
         content: &Path,
@@ -215,41 +214,79 @@ impl Store {
         result.unwrap_or(false)
     }
 
-    /// Returns whole blocks of a complete blob with their proof. Drops a damaged blob and rebuilds
-    /// a damaged outboard.
-    pub(crate) fn encode(&self, lease: &BlobLease, range: &Range<u64>) -> io::Result<Vec<u8>> {
-        let blob = lease.blob();
-        let outboard = lease.path().with_extension(OUTBOARD);
-        let encode = || {
-            let outboard = if blob.size > BLOCK_BYTES {
-                Some(File::open(&outboard)?)
-            } else {
-                None
-            };
-            BaoFile {
-                blob,
-                content: File::open(lease.path())?,
-                outboard,
-            }
-            .encode(range)
-        };
-
-        encode().or_else(|_| {
-            let mut verified = lease.stored.verified.lock();
-            // Another request may have rebuilt the outboard while this one waited for the lock.
-            encode().or_else(|_| {
-                *verified = None;
-                if !self.check_locked(lease, &mut verified) {
-                    return Err(ErrorKind::InvalidData.into());
-                }
-
-                let rebuilt = self.temp_file();
-                bao::hash(File::open(lease.path())?, blob.size, rebuilt.path())?;
-                fs::rename(rebuilt.path(), &outboard)?;
-                encode()
-            })
-        })
+    /// Overwrites all of `encoded` with the proof and the content of whole blocks of a complete
+    /// blob. It must have exactly their size.
+    ///
+    /// The reader verifies them, so they are hashed here only with `verify`, or if this process has
+    /// not verified the file. After a power loss, that file could hold unrelated data of the disk.
+    pub(crate) fn encode(
+        &self,
+        lease: &BlobLease,
+        range: &Range<u64>,
+        verify: bool,
+        encoded: &mut [u8],
+    ) -> io::Result<()> {
+        let verify = verify || !is_verified(lease);
+        self.read_or_repair(lease, |files| files.encode(range, verify, encoded))
     }
+
+    /// Returns the verified proof of whole blocks of a complete blob.
+    pub(crate) fn prove(&self, lease: &BlobLease, range: &Range<u64>) -> io::Result<Vec<u8>> {
+        let blob = lease.blob();
+        let mut proof = vec![0; proof_bytes(blob.size, range)];
+        self.read_or_repair(lease, |files| {
+            files.read_proof(range, &mut proof)?;
+            Proof::verify(blob, range, &proof).ok_or(ErrorKind::InvalidData)?;
+            Ok(())
+        })?;
+        Ok(proof)
+    }
+
+    /// Runs `read` on a complete blob. If it fails, drops damaged content, or else rebuilds the
+    /// outboard and tries again.
+    fn read_or_repair(
+        &self,
+        lease: &BlobLease,
+        mut read: impl FnMut(&BlobFiles) -> io::Result<()>,
+    ) -> io::Result<()> {
+        if read_files(lease, &mut read).is_ok() {
+            return Ok(());
+        }
+
+        let mut verified = lease.stored.verified.lock();
+        // Another request may have rebuilt the outboard while this one waited for the lock.
+        if read_files(lease, &mut read).is_ok() {
+            return Ok(());
+        }
+        *verified = None;
+        if !self.check_locked(lease, &mut verified) {
+            return Err(ErrorKind::InvalidData.into());
+        }
+
+        if lease.blob().size > BLOCK_BYTES {
+            let content = File::open(lease.path())?;
+            let (_, rebuilt) = OutboardWriter::hash_file(content, self.temp_file())?;
+            fs::rename(rebuilt.path(), lease.path().with_extension(OUTBOARD))?;
+        }
+        read_files(lease, read)
+    }
+}
+
+fn read_files(
+    lease: &BlobLease,
+    read: impl FnOnce(&BlobFiles) -> io::Result<()>,
+) -> io::Result<()> {
+    let blob = lease.blob();
+    let outboard = if blob.size > BLOCK_BYTES {
+        Some(File::open(lease.path().with_extension(OUTBOARD))?)
+    } else {
+        None
+    };
+    read(&BlobFiles {
+        blob,
+        content: File::open(lease.path())?,
+        outboard,
+    })
 }
 
 /// Returns whether a blob is complete, and unchanged since its last verification. Does not block.

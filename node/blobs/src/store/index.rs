@@ -161,15 +161,13 @@ impl<T> Index<T> {
             .collect()
     }
 
-    /// Returns how much more of the quota this blob and its owner's other downloads will use.
-    pub(super) fn awaited_bytes(&self, key: &Key) -> u64 {
-        let others = self
-            .downloads
-            .iter()
-            .filter(|other| other.0 == key.0 && *other != key);
-        others
-            .map(|other| self.uncounted_bytes(other))
-            .fold(self.uncounted_bytes(key), u64::saturating_add)
+    /// Returns how much more of the quota these blobs and their owner's other downloads will use.
+    pub(super) fn awaited_bytes(&self, owner: NodeId, keys: &BTreeSet<Key>) -> u64 {
+        self.downloads
+            .union(keys)
+            .filter(|key| key.0 == owner)
+            .map(|key| self.uncounted_bytes(key))
+            .fold(0, u64::saturating_add)
     }
 
     /// Protects an entry from eviction until the given time, replacing any earlier grace period.

@@ -14,11 +14,13 @@
 //!
 //! Most methods block.
 
-mod bao;
 mod content;
+mod draft;
 mod foreign;
 mod index;
 mod lease;
+mod merkle;
+mod outboard;
 mod partial;
 mod results;
 mod shared_trees;
@@ -40,12 +42,15 @@ use mesh30k_runtime::telemetry::BlobMetrics;
 use mesh30k_types::blob::BlobRef;
 use parking_lot::Mutex;
 
-pub(crate) use self::bao::{BLOCK_BYTES, Verified};
+pub(crate) use self::draft::Draft;
 pub use self::foreign::ForeignUsage;
 pub use self::index::quota_bytes;
 use self::index::{Demand, Index, Key};
 pub use self::lease::BlobLease;
 use self::lease::{OUTBOARD, PARTIAL, Stored};
+pub(crate) use self::merkle::{
+    BLOCK_BYTES, Proof, Verified, encoded_bytes, is_whole_blocks, proof_bytes,
+};
 pub(crate) use self::partial::Partial;
 pub use self::shared_trees::LeasedTree;
 use self::shared_trees::SharedTrees;
@@ -53,6 +58,7 @@ pub use self::temp_file::TempFile;
 pub(crate) use self::trees::distinct_files;
 pub use self::trees::{DistinctLeases, Protection};
 use crate::blocking::in_place;
+use crate::buffers::Buffers;
 use crate::error::BlobError;
 
 const TEMP_DIR: &str = "tmp";
@@ -84,6 +90,7 @@ pub(crate) struct Store {
     pub(crate) me: NodeId,
     pub(crate) capacity: Capacity,
     pub(crate) metrics: BlobMetrics,
+    pub(crate) buffers: Buffers,
     dir: PathBuf,
     startup_ends_ms: u64,
     temp_files: AtomicU64,
@@ -111,6 +118,7 @@ impl Store {
             me,
             capacity,
             metrics,
+            buffers: Buffers::default(),
             dir: dir.to_owned(),
             startup_ends_ms: clock::monotonic().0 + STARTUP_GRACE_MS,
             temp_files: AtomicU64::default(),
@@ -271,29 +279,49 @@ impl Store {
         blob: BlobRef,
         wanted_by: NodeId,
     ) -> Result<BlobLease, BlobError> {
-        let key = (owner, blob);
+        self.admit_downloads(owner, &[blob], wanted_by)?
+            .pop()
+            .ok_or(BlobError::Missing(blob.hash))
+    }
+
+    /// Like [`Self::admit_download`], for several distinct blobs. Admits all of them or none.
+    pub(crate) fn admit_downloads(
+        &self,
+        owner: NodeId,
+        blobs: &[BlobRef],
+        wanted_by: NodeId,
+    ) -> Result<Vec<BlobLease>, BlobError> {
+        let keys = blobs.iter().map(|blob| (owner, *blob));
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
 
+        // Lease the existing entries, so that they count as neither abandoned nor evictable.
         let mut index = self.index.lock();
-        let existing = index.touch(&key);
+        let _existing: Vec<_> = keys.clone().filter_map(|key| index.touch(&key)).collect();
         for empty in index.end_abandoned_downloads() {
             drop(self.unlink(&mut index, &empty));
         }
 
-        if index.uncounted_bytes(&key) > 0 {
-            let bytes = index.awaited_bytes(&key);
+        let awaited: BTreeSet<Key> = keys
+            .clone()
+            .filter(|key| index.uncounted_bytes(key) > 0)
+            .collect();
+        if !awaited.is_empty() {
+            let bytes = index.awaited_bytes(owner, &awaited);
             self.select_victims(
                 &mut index,
                 wanted_by,
                 bytes,
                 self.disk_deficit_bytes(bytes)?,
             )?;
-            index.begin_download(key);
+            for key in awaited {
+                index.begin_download(key);
+            }
         }
 
-        let stored = existing
-            .unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
-        Ok(BlobLease::new(stored))
+        Ok(keys
+            .map(|key| index.insert(key, Stored::new(owner, key.1, self.path(&key), false)))
+            .map(BlobLease::new)
+            .collect())
     }
 
     /// Checks that the missing parts of `blobs` would fit on the disk, counting space that eviction
@@ -370,8 +398,9 @@ impl Store {
         })
     }
 
-    /// Evicts as much as possible of what exceeds the quota or the disk.
+    /// Evicts as much as possible of what exceeds the quota or the disk, and frees unused memory.
     pub(crate) fn trim(&self) -> Result<(), BlobError> {
+        self.buffers.release();
         self.shared_trees
             .lock()
             .remove_expired(clock::monotonic().0);

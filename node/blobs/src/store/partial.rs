@@ -4,15 +4,17 @@
 //! at any point can lose blocks but cannot leave a wrong one.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::ops::Range;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use bao_tree::ByteRanges;
 use mesh30k_types::blob::BlobRef;
 use parking_lot::Mutex;
 
-use super::bao::{BLOCK_BYTES, BaoFile, Verified};
+use super::merkle::{BLOCK_BYTES, Verified, encoded_bytes};
+use super::outboard::BlobFiles;
 
 /// A resumed download verifies this many bytes at a time, and fetches them again if any are
 /// missing.
@@ -21,8 +23,11 @@ const SCAN_BYTES: u64 = 16 * BLOCK_BYTES;
 /// The open files of a download, and the ranges that they contain.
 #[derive(Debug)]
 pub(crate) struct Partial {
-    file: BaoFile,
+    files: BlobFiles,
+    /// The outboard has all inner nodes above these ranges.
     present: Mutex<ByteRanges>,
+    /// Held while writing. The kernel also admits one writer to a file, but the others spin there.
+    writer: Mutex<()>,
 }
 
 impl Partial {
@@ -41,25 +46,28 @@ impl Partial {
         } else {
             None
         };
-        let file = BaoFile {
+        let files = BlobFiles {
             blob,
             content: open(content)?,
             outboard,
         };
 
-        // Encoding a range verifies it, which shows what an earlier attempt has written.
-        let written = file.content.metadata()?.len();
+        // Verifying each range shows what an earlier attempt has written.
+        let written = files.content.metadata()?.len();
         let mut present = ByteRanges::empty();
+        let mut encoded = Vec::new();
         for start in (0..written.min(blob.size)).step_by(SCAN_BYTES as usize) {
             let range = start..blob.size.min(start + SCAN_BYTES);
-            if file.encode(&range).is_ok() {
+            encoded.resize(encoded_bytes(blob.size, &range), 0);
+            if files.encode(&range, true, &mut encoded).is_ok() {
                 present |= ByteRanges::from(range);
             }
         }
 
         Ok(Self {
-            file,
+            files,
             present: Mutex::new(present),
+            writer: Mutex::new(()),
         })
     }
 
@@ -81,22 +89,45 @@ impl Partial {
         }
     }
 
-    pub(crate) fn write(&self, verified: &Verified) -> io::Result<()> {
-        self.file.write(verified)?;
+    pub(crate) fn contains(&self, range: &Range<u64>) -> bool {
+        self.present
+            .lock()
+            .is_superset(&ByteRanges::from(range.clone()))
+    }
+
+    /// Returns the number of separate ranges that are present.
+    pub(crate) fn fragments(&self) -> usize {
+        self.present.lock().boundaries().len() / 2
+    }
+
+    pub(crate) fn write(&self, verified: &Verified<'_>) -> io::Result<()> {
+        // Most upper nodes have been written with an earlier range.
+        let mut nodes = verified.nodes.clone();
+        let present = self.present.lock();
+        nodes.retain(|(subtree, _)| present.is_disjoint(&ByteRanges::from(subtree.bytes())));
+        drop(present);
+
+        let writer = self.writer.lock();
+        self.files.write_nodes(&nodes)?;
+        self.files
+            .content
+            .write_all_at(verified.content, verified.range.start)?;
+        drop(writer);
+
         *self.present.lock() |= ByteRanges::from(verified.range.clone());
         Ok(())
     }
 
-    /// Returns a range with its proof, if it has been downloaded.
-    pub(crate) fn encode(&self, range: &Range<u64>) -> Option<Vec<u8>> {
-        let is_present = self
-            .present
-            .lock()
-            .is_superset(&ByteRanges::from(range.clone()));
-        if is_present {
-            self.file.encode(range).ok()
-        } else {
-            None
+    /// Like [`Store::encode`](super::Store::encode). Fails if the range has not been downloaded.
+    pub(crate) fn encode(
+        &self,
+        range: &Range<u64>,
+        verify: bool,
+        encoded: &mut [u8],
+    ) -> io::Result<()> {
+        if !self.contains(range) {
+            return Err(ErrorKind::NotFound.into());
         }
+        self.files.encode(range, verify, encoded)
     }
 }

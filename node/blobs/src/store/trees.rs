@@ -51,6 +51,21 @@ pub(crate) fn distinct_files(tree: &Tree) -> BTreeSet<BlobRef> {
     tree.files().map(|(_, blob)| blob).collect()
 }
 
+fn split_missing(
+    blobs: impl IntoIterator<Item = BlobRef>,
+    get: impl Fn(&BlobRef) -> Option<BlobLease>,
+) -> (Vec<BlobLease>, Vec<BlobRef>) {
+    let mut leases = Vec::new();
+    let mut missing = Vec::new();
+    for blob in blobs {
+        match get(&blob) {
+            Some(lease) => leases.push(lease),
+            None => missing.push(blob),
+        }
+    }
+    (leases, missing)
+}
+
 impl Store {
     /// Decodes a complete blob as a directory listing. Reads only the first bytes of any other
     /// file.
@@ -103,6 +118,25 @@ impl Store {
             .into_iter()
             .map(|blob| self.get(owner, &blob).ok_or(BlobError::Missing(blob.hash)))
             .collect()
+    }
+
+    /// Leases those of `blobs` that are complete and intact. Also returns the others.
+    pub(crate) fn get_some(
+        &self,
+        owner: NodeId,
+        blobs: impl IntoIterator<Item = BlobRef>,
+    ) -> (Vec<BlobLease>, Vec<BlobRef>) {
+        split_missing(blobs, |blob| self.get(owner, blob))
+    }
+
+    /// Like [`Self::get_some`], but a blob that would have to be hashed counts as missing. Does not
+    /// block.
+    pub(crate) fn get_some_if_verified(
+        &self,
+        owner: NodeId,
+        blobs: impl IntoIterator<Item = BlobRef>,
+    ) -> (Vec<BlobLease>, Vec<BlobRef>) {
+        split_missing(blobs, |blob| self.get_if_verified(owner, blob))
     }
 
     /// Leases a blob and, if it is a directory, all its files. Fails if any of them is missing or

@@ -4,7 +4,7 @@ use mesh30k_ledger::features::topology::SectorRecord;
 use mesh30k_ledger::types::SectorId;
 
 use super::*;
-use crate::wire::Claim;
+use crate::wire::{Claim, PROVEN_BYTES_MAX, Pack, ReadPack, ReadProof};
 
 #[tokio::test]
 async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
@@ -20,9 +20,35 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
     let peer = mesh.running[&1].0.local_peer_id();
     let read = async |ticket: Ticket, tree, blob, start, end| {
         let claim = Claim { ticket, tree, blob };
-        call(control, peer, Read { claim, start, end })
-            .await
-            .unwrap()
+        let proof = call(
+            control,
+            peer,
+            ReadProof {
+                claim: claim.clone(),
+                start,
+                end,
+            },
+        )
+        .await
+        .unwrap();
+        let data = call(
+            control,
+            peer,
+            Read {
+                claim,
+                start,
+                end,
+                verify: false,
+            },
+        )
+        .await
+        .unwrap();
+        assert_eq!(
+            proof.is_some(),
+            data.is_some(),
+            "a proof needs the same rights"
+        );
+        data
     };
     let edited = |mut ticket: Ticket, edit: &dyn Fn(&mut Ticket)| {
         edit(&mut ticket);
@@ -102,6 +128,120 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
     }
     let ticket = owner.ticket(&reader, secret);
     assert!(!ticket.is_expired(ticket.expires.0) && ticket.is_expired(ticket.expires.0 + 61_000));
+}
+
+#[tokio::test]
+async fn pack_has_only_files_that_the_tickets_directory_lists() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let reader = mesh.start(2).await;
+    let secret = owner.put(b"secret");
+    let inner = Tree::new(BTreeMap::from([("a".to_owned(), TreeEntry::File(secret))])).unwrap();
+    let files = [
+        b"listed".to_vec(),
+        inner.to_bytes(),
+        content(1, 16_384),
+        content(1, 16_385),
+    ];
+    let root = owner.put_tree(&files);
+    let [listed, inner, block, large] = files.map(|bytes| BlobRef::of(&bytes));
+    let control = &mesh.running[&2].0;
+    let peer = mesh.running[&1].0.local_peer_id();
+    let read = async |ticket: &Ticket, tree, blob, files| {
+        let directory = Claim {
+            ticket: ticket.clone(),
+            tree,
+            blob,
+        };
+        call(control, peer, ReadPack { directory, files })
+            .await
+            .unwrap()
+    };
+
+    let ticket = owner.ticket(&reader, root);
+    assert_eq!(
+        read(
+            &ticket,
+            None,
+            root,
+            vec![secret, listed, BlobRef::of(b"absent")]
+        )
+        .await,
+        Some(Pack {
+            is_present: vec![false, true, false],
+            content: b"listed".to_vec()
+        })
+    );
+    assert_eq!(read(&ticket, Some(root), inner, vec![secret]).await, None);
+    assert_eq!(read(&ticket, None, inner, vec![secret]).await, None);
+    for beyond_limit in [vec![large], vec![listed; 513], vec![block; 17]] {
+        assert_eq!(read(&ticket, None, root, beyond_limit).await, None);
+    }
+
+    let forged = Ticket {
+        owner: owner.id,
+        ..reader.ticket(&reader, root)
+    };
+    let for_a_file = owner.blobs.ticket(reader.id, &[root], &[], TIMEOUT);
+    for ticket in [forged, for_a_file, owner.ticket(&owner, root)] {
+        assert_eq!(read(&ticket, None, root, vec![listed]).await, None);
+    }
+}
+
+#[tokio::test]
+async fn proofs_and_packs_end_with_their_share() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let reader = mesh.start(2).await;
+    let files = [b"listed".to_vec(), vec![0; PROVEN_BYTES_MAX as usize + 1]];
+    let root = owner.put_tree(&files);
+    let [small, large] = files.map(|bytes| BlobRef::of(&bytes));
+    let allowed_nodes = vec![reader.id];
+    owner.pin(
+        root,
+        PinSettings {
+            allowed_nodes,
+            ..Default::default()
+        },
+    );
+    let control = &mesh.running[&2].0;
+    let peer = mesh.running[&1].0.local_peer_id();
+    let found = call(control, peer, Find { hash: root.hash }).await.unwrap();
+    let directory = Claim {
+        ticket: found.unwrap().ticket,
+        tree: None,
+        blob: root,
+    };
+    let is_proven = async |end| {
+        let claim = Claim {
+            tree: Some(root),
+            blob: large,
+            ..directory.clone()
+        };
+        let proof = call(
+            control,
+            peer,
+            ReadProof {
+                claim,
+                start: 0,
+                end,
+            },
+        )
+        .await;
+        proof.unwrap().is_some()
+    };
+    let is_packed = async || {
+        let request = ReadPack {
+            directory: directory.clone(),
+            files: vec![small],
+        };
+        call(control, peer, request).await.unwrap().is_some()
+    };
+
+    assert!(is_proven(PROVEN_BYTES_MAX).await && is_packed().await);
+    assert!(!is_proven(large.size).await);
+    owner.pin(root, PinSettings::default());
+    assert!(!is_proven(PROVEN_BYTES_MAX).await && !is_packed().await);
 }
 
 #[tokio::test]

@@ -1,6 +1,8 @@
 //! Tests with real nodes on loopback TCP.
 
 mod access;
+mod delta;
+mod packs;
 mod purchase;
 mod replication;
 mod storage;
@@ -8,6 +10,7 @@ mod transfer;
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,6 +32,7 @@ use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use tempfile::TempDir;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::store::{Store, encoded_bytes};
 use crate::wire::{
     BlobRequest, Data, Find, Purchase, Read, ReplicaOrder, ReplicaStatus, SaleStatus,
 };
@@ -243,6 +247,13 @@ fn content(seed: u64, size: usize) -> Vec<u8> {
 /// Hashes a leased file, independently of the store.
 fn on_disk(lease: &BlobLease) -> BlobRef {
     BlobRef::of(&std::fs::read(lease.path()).unwrap())
+}
+
+/// Returns the proof and the content of a range.
+fn encode_range(store: &Store, lease: &BlobLease, range: Range<u64>) -> Vec<u8> {
+    let mut encoded = vec![0; encoded_bytes(lease.blob().size, &range)];
+    store.encode(lease, &range, true, &mut encoded).unwrap();
+    encoded
 }
 
 /// Flips a bit as a failing disk would, without changing the modification time.

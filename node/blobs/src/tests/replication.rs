@@ -106,6 +106,7 @@ async fn revoked_share_ends_the_tickets_at_the_owner_and_at_replicas() {
             blob: BlobRef::of(b"rain"),
         };
         let read = Read {
+            verify: false,
             claim,
             start: 0,
             end: 4,

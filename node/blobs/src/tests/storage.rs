@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use futures::{TryStreamExt as _, stream};
 
 use super::*;
-use crate::store::{Capacity, Store, Verified};
+use crate::store::{Capacity, Verified};
 
 #[tokio::test]
 async fn restart_keeps_blobs_with_their_owners_and_drops_damaged_ones() {
@@ -148,7 +148,7 @@ async fn streams_round_trip_and_never_deliver_all_of_a_damaged_blob() {
         let lease = node.blobs.open(&blob.hash.short()).unwrap();
         assert!(
             node.blobs
-                .read(lease.clone())
+                .read(lease.clone(), true)
                 .try_collect::<Vec<_>>()
                 .await
                 .unwrap()
@@ -159,7 +159,7 @@ async fn streams_round_trip_and_never_deliver_all_of_a_damaged_blob() {
             flip_bit(lease.path(), 0);
             assert!(
                 node.blobs
-                    .read(lease)
+                    .read(lease, true)
                     .try_collect::<Vec<_>>()
                     .await
                     .is_err()
@@ -167,6 +167,59 @@ async fn streams_round_trip_and_never_deliver_all_of_a_damaged_blob() {
             assert!(node.blobs.get(node.id, &blob).is_none());
         }
     }
+}
+
+#[tokio::test]
+async fn large_upload_is_stored_with_the_outboard_of_an_import() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    // This is long enough to start a sync.
+    let bytes = Bytes::from(content(1, 33 * MIB + 1));
+    let chunks = bytes
+        .chunks(100_000)
+        .map(|chunk| Ok::<_, Infallible>(bytes.slice_ref(chunk)));
+    let blob = node.blobs.upload(stream::iter(chunks)).await.unwrap();
+    let uploaded = node.blobs.get_if_verified(node.id, &blob).unwrap();
+    assert_eq!([blob, on_disk(&uploaded)], [BlobRef::of(&bytes); 2]);
+
+    let file = node.blobs.temp_link(uploaded.path()).unwrap();
+    let imported = node.blobs.import(id(2), file.path()).unwrap();
+    let [ours, expected] =
+        [uploaded, imported].map(|it| std::fs::read(it.path().with_extension("obao")).unwrap());
+    assert!(ours == expected);
+}
+
+#[tokio::test]
+async fn failed_upload_leaves_no_file() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    let body = stream::iter([Ok(content(1, 20 * MIB).into()), Err("cut")]);
+    let error = node.blobs.upload(body).await.unwrap_err();
+    assert_eq!(error.to_string(), "the upload failed: cut");
+    eventually(|| std::fs::read_dir(node.dir.join("tmp")).unwrap().count() == 0).await;
+    assert_eq!(node.blobs.usage().0, 0);
+}
+
+#[tokio::test]
+async fn holder_hashes_what_it_sends_only_if_it_has_not_verified_the_file() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    let [unchecked, after_restart] =
+        [1, 2].map(|seed| node.blobs.put(node.id, &content(seed, MIB)).unwrap());
+    let is_sent = async |node: &Node, blob| {
+        let lease = node.blobs.keep_result(node.id, &blob).unwrap();
+        node.blobs
+            .read(lease, false)
+            .try_collect::<Vec<_>>()
+            .await
+            .is_ok()
+    };
+    flip_bit(unchecked.path(), 0);
+    flip_bit(after_restart.path(), 0);
+
+    assert!(is_sent(&node, unchecked.blob()).await);
+    let node = mesh.start(1).await;
+    assert!(!is_sent(&node, after_restart.blob()).await);
 }
 
 #[tokio::test]
@@ -272,7 +325,7 @@ async fn progress_counts_the_complete_and_the_partial_files_of_a_directory() {
         .unwrap();
     let partial = Store::begin(&lease).unwrap();
     for range in [0..16_384, 65_536..131_072] {
-        let encoded = owner.blobs.store.encode(&large, &range).unwrap();
+        let encoded = encode_range(&owner.blobs.store, &large, range.clone());
         partial
             .write(&Verified::decode(large.blob(), range, &encoded).unwrap())
             .unwrap();

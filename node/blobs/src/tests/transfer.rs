@@ -3,12 +3,12 @@
 use futures::future::{join_all, try_join_all};
 
 use super::*;
-use crate::store::{Capacity, Store};
+use crate::store::Capacity;
 use crate::transfer::DOWNLOADS_MAX;
 
 /// Returns a responder that serves `bytes` to any node, but denies ranges that end after
 /// `limit_bytes`.
-fn holder(
+pub(super) fn holder(
     mesh: &Mesh,
     bytes: &[u8],
     limit_bytes: u64,
@@ -25,7 +25,7 @@ fn holder(
         BlobRequest::Read { start, end, .. } if end <= limit_bytes => {
             Some(Read::answer(&Some(Data {
                 available: u64::MAX,
-                encoded: Some(store.encode(&lease, &(start..end)).unwrap()),
+                encoded: Some(encode_range(&store, &lease, start..end)),
             })))
         }
         _ => Some(Read::answer(&None)),

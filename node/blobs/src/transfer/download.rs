@@ -12,10 +12,12 @@ use futures::{FutureExt as _, StreamExt as _};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::request::CallOptions;
+use mesh30k_types::blob::BlobRef;
 
 use super::Transfer;
 use super::ask_error::AskError;
 use super::in_flight::Grant;
+use super::pack::pack_bytes;
 use super::plan::{Outcome, POLL_MS, Plan};
 use crate::error::BlobError;
 use crate::store::{BlobLease, Partial, Verified};
@@ -23,19 +25,31 @@ use crate::wire::{Claim, Locate, READ_BYTES_MAX, Read};
 
 const LOCATE_RETRY: Duration = Duration::from_millis(100);
 
+pub(super) const DENIED: Outcome =
+    Outcome::Rejected("it does not have the blob, or does not accept the ticket");
+pub(super) const WRONG_DATA: Outcome =
+    Outcome::Rejected("it sent data that does not match the hash");
+
 enum Event {
     Located(Result<Vec<NodeId>, AskError>),
     Granted(NodeId, Grant),
     Answered(NodeId, Range<u64>, Result<Outcome, BlobError>),
 }
 
+/// What a download writes.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    /// The claimed blob. One of a single block has no [`Partial`], and is written at once.
+    Blob(&'a BlobLease, Option<&'a Arc<Partial>>),
+    /// Files of the claimed directory, which have one block each.
+    Pack(&'a [BlobLease]),
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct Download<'a> {
     pub(super) transfer: &'a Transfer,
     pub(super) claim: &'a Claim,
-    pub(super) lease: &'a BlobLease,
-    /// `None` for a blob of one block, which is written at once.
-    pub(super) partial: Option<&'a Arc<Partial>>,
+    pub(super) target: Target<'a>,
     /// The node whose share of the quota applies.
     pub(super) wanted_by: NodeId,
 }
@@ -48,16 +62,13 @@ impl Download<'_> {
         let store = &self.transfer.store;
         let stall_ms = self.transfer.stall_timeout.as_millis() as u64;
 
-        let present = self
-            .partial
-            .map_or_else(ByteRanges::empty, |partial| partial.present());
-        let mut plan = Plan::new(
-            clock::monotonic().0,
-            blob.size,
-            &present,
-            ticket.owner,
-            stall_ms,
-        );
+        let (size, present) = match self.target {
+            Target::Blob(_, Some(partial)) => (blob.size, partial.present()),
+            Target::Blob(_, None) => (blob.size, ByteRanges::empty()),
+            // To the plan, a pack is one byte, because it is requested as a whole.
+            Target::Pack(_) => (1, ByteRanges::empty()),
+        };
+        let mut plan = Plan::new(clock::monotonic().0, size, &present, ticket.owner, stall_ms);
         plan.add_holders(
             holders
                 .iter()
@@ -77,6 +88,10 @@ impl Download<'_> {
     async fn execute_plan(self, plan: &mut Plan) -> Result<(), BlobError> {
         let mut events: FuturesUnordered<BoxFuture<'_, Event>> = FuturesUnordered::new();
         let mut waiting = BTreeSet::new();
+        let download_bytes = match self.target {
+            Target::Blob(..) => plan.wanted_bytes(),
+            Target::Pack(files) => pack_bytes(files),
+        };
         if plan.start_locating() {
             events.push(self.locate().map(Event::Located).boxed());
         }
@@ -89,7 +104,7 @@ impl Download<'_> {
                     .map(|(node, why)| format!("node {node}: {why}"))
                     .collect();
                 return Err(BlobError::Unavailable {
-                    hash: self.claim.blob.hash,
+                    hash: self.missing_blob().hash,
                     reasons: reasons.join("; "),
                 });
             }
@@ -101,7 +116,7 @@ impl Download<'_> {
                 .into_iter()
                 .filter(|node| waiting.insert(*node))
             {
-                let room = self.transfer.in_flight.acquire(node, self.claim.blob.size);
+                let room = self.transfer.in_flight.acquire(node, download_bytes);
                 events.push(room.map(move |grant| Event::Granted(node, grant)).boxed());
             }
 
@@ -119,7 +134,7 @@ impl Download<'_> {
                 Event::Granted(node, grant) => {
                     waiting.remove(&node);
                     if let Some(range) = plan.request(now_ms, node, READ_BYTES_MAX) {
-                        let read = self.read(node, range.clone(), grant);
+                        let read = self.read(node, range.clone(), grant, download_bytes);
                         events.push(
                             read.map(move |outcome| Event::Answered(node, range, outcome))
                                 .boxed(),
@@ -129,6 +144,17 @@ impl Download<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the blob that an error names.
+    fn missing_blob(self) -> BlobRef {
+        match self.target {
+            Target::Blob(..) => self.claim.blob,
+            Target::Pack(files) => files
+                .iter()
+                .find(|lease| !lease.is_complete())
+                .map_or(self.claim.blob, BlobLease::blob),
+        }
     }
 
     /// Asks the owner for other holders. Retries until the stall timeout, because without other
@@ -161,55 +187,64 @@ impl Download<'_> {
         node: NodeId,
         range: Range<u64>,
         mut grant: Grant,
+        download_bytes: u64,
     ) -> Result<Outcome, BlobError> {
-        let request = Read {
+        let (lease, partial) = match self.target {
+            Target::Blob(lease, partial) => (lease, partial),
+            Target::Pack(files) => return self.read_pack(node, files, grant).await,
+        };
+        let bytes = range.end - range.start;
+        let options = self
+            .transfer
+            .read_options(&mut grant, node, download_bytes, bytes);
+        let mut request = Read {
             claim: self.claim.clone(),
             start: range.start,
             end: range.end,
+            verify: false,
         };
-        let blob = self.claim.blob;
-        let bytes = range.end - range.start;
-        let lane = self
-            .transfer
-            .in_flight
-            .assign(&mut grant, node, blob.size, bytes);
-        let options = CallOptions {
-            lane: Some(lane),
-            service_time: Some(self.transfer.stall_timeout),
-            framing: None,
-        };
-        let (available, encoded) = match self.transfer.ask_with(node, request, options).await {
-            Ok(Some(data)) => (data.available, data.encoded),
-            Ok(None) => {
-                return Ok(Outcome::Rejected(
-                    "it does not have the blob, or does not accept the ticket",
-                ));
-            }
-            Err(reason @ AskError::Timeout { .. }) => {
-                return Ok(Outcome::Silent(reason.to_string()));
-            }
-            Err(reason) => return Ok(Outcome::Failed(reason.to_string())),
+        let outcome = self
+            .read_once(node, request.clone(), options, lease, partial)
+            .await?;
+        if outcome != WRONG_DATA {
+            return Ok(outcome);
+        }
+
+        // An honest holder may not know that its files are damaged. It repairs or drops them now.
+        tracing::debug!(blob = %lease.blob().hash.short(), %node, ?range, "asking a holder to verify a range");
+        request.verify = true;
+        self.read_once(node, request, options, lease, partial).await
+    }
+
+    async fn read_once(
+        self,
+        node: NodeId,
+        request: Read,
+        options: CallOptions<'_>,
+        lease: &BlobLease,
+        partial: Option<&Arc<Partial>>,
+    ) -> Result<Outcome, BlobError> {
+        let range = request.start..request.end;
+        let (available, encoded) = match self.transfer.ask_range(node, request, options).await {
+            Ok(Some((available, Some(encoded)))) => (available, encoded),
+            Ok(Some((available, None))) => return Ok(Outcome::Pending { available }),
+            Ok(None) => return Ok(DENIED),
+            Err(error) => return Ok(error.into()),
         };
 
-        let Some(encoded) = encoded else {
-            return Ok(Outcome::Pending { available });
-        };
-
-        let partial = self.partial.cloned();
-        let lease = self.lease.clone();
+        let partial = partial.cloned();
+        let lease = lease.clone();
         let wanted_by = self.wanted_by;
         let written = self.transfer.on_disk(move |store| {
-            let Some(verified) = Verified::decode(blob, range, &encoded) else {
-                return Ok(Outcome::Rejected(
-                    "it sent data that does not match the hash",
-                ));
+            let Some(verified) = Verified::decode(lease.blob(), range, &encoded) else {
+                return Ok(WRONG_DATA);
             };
-            store.reserve_received(&lease, bytes, wanted_by)?;
+            store.reserve_received(&lease, verified.bytes(), wanted_by)?;
             match partial {
                 Some(partial) => partial.write(&verified)?,
                 None => store.finish_block(&lease, &verified)?,
             }
-            store.metrics.received_bytes.inc_by(bytes);
+            store.metrics.received_bytes.inc_by(verified.bytes());
             Ok(Outcome::Written { available })
         });
         written.await

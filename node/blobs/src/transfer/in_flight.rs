@@ -44,9 +44,9 @@ impl InFlight {
         }
     }
 
-    /// Waits until there is room for the largest read of a blob.
-    pub(super) async fn acquire(&self, node: NodeId, blob_bytes: u64) -> Grant {
-        let read_bytes = blob_bytes.min(READ_BYTES_MAX) as usize;
+    /// Waits until there is room for the largest read of a download.
+    pub(super) async fn acquire(&self, node: NodeId, download_bytes: u64) -> Grant {
+        let read_bytes = download_bytes.min(READ_BYTES_MAX) as usize;
         Grant {
             _read: self.reads.of(node).acquire(1).await,
             bytes: self.bytes.of(node).acquire(read_bytes).await,
@@ -59,14 +59,14 @@ impl InFlight {
         &self,
         grant: &mut Grant,
         node: NodeId,
-        blob_bytes: u64,
+        download_bytes: u64,
         read_bytes: u64,
     ) -> Lane {
         grant.bytes.shrink_to(read_bytes as usize);
 
-        // Small whole blobs and single blocks, which are often just probes, may use the main
+        // Small whole downloads and single blocks, which are often just probes, may use the main
         // connection.
-        if read_bytes == blob_bytes || read_bytes <= BLOCK_BYTES {
+        if read_bytes == download_bytes || read_bytes <= BLOCK_BYTES {
             grant.main_bytes = self
                 .main_bytes
                 .of(node)
@@ -75,7 +75,7 @@ impl InFlight {
         }
         match grant.main_bytes {
             Some(_) => lanes::BLOB,
-            None if blob_bytes <= SMALL_BYTES => lanes::BLOB.bulk(),
+            None if download_bytes <= SMALL_BYTES => lanes::BLOB.bulk(),
             None => lanes::BLOB.long_bulk(),
         }
     }

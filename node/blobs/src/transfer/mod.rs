@@ -2,42 +2,52 @@
 //!
 //! `plan` decides which range to request from which holder, without I/O. `download` connects it to
 //! the network and the store, within the memory limits of `in_flight`.
+//!
+//! Two things shorten a download. `local_copy` first takes the blocks that local files have, such as
+//! the earlier file at the same path, which `versions` remembers. `pack` requests many small files
+//! of a directory at once.
 
 mod ask_error;
 mod download;
 mod in_flight;
 mod local_copy;
+mod pack;
 mod plan;
+mod trees;
+mod versions;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use bytes::Bytes;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::Control;
+use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::clock;
-use mesh30k_runtime::request::{CallOptions, Request, call_with};
+use mesh30k_runtime::request::{CallOptions, Request, call_decoding, call_with};
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_types::blob::BlobRef;
 use tokio::sync::Semaphore;
 
 use self::ask_error::AskError;
-use self::download::Download;
-use self::in_flight::{InFlight, READS_MAX};
+use self::download::{Download, Target};
+use self::in_flight::{Grant, InFlight};
 pub use self::local_copy::LocalCopy;
+pub(crate) use self::local_copy::Reuse;
 pub(crate) use self::plan::HOLDERS_MAX;
+pub(crate) use self::versions::Listed;
+use self::versions::Versions;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::store::{BLOCK_BYTES, BlobLease, LeasedTree, Store, distinct_files, quota_bytes};
+use crate::read_answer;
+use crate::store::{BLOCK_BYTES, BlobLease, Store};
 use crate::ticket::Ticket;
-use crate::wire::{BlobRequest, Claim};
+use crate::wire::{BlobRequest, Claim, Read};
 
 /// Maximum number of threads that write downloads.
 const WRITERS_MAX: usize = 4;
 /// Maximum number of concurrent downloads of one owner's blobs. Each holds up to two open files and
-/// polls a timer.
+/// its local copies, and polls a timer.
 pub(crate) const DOWNLOADS_MAX: u32 = 256;
 
 /// The downloading side of the blob lane.
@@ -49,6 +59,7 @@ pub(crate) struct Transfer {
     in_flight: InFlight,
     writers: Semaphore,
     downloads: KeyedBudget<NodeId>,
+    versions: Versions,
 }
 
 impl Transfer {
@@ -68,6 +79,7 @@ impl Transfer {
             in_flight: InFlight::new(),
             writers,
             downloads,
+            versions: Versions::new(),
         }
     }
 
@@ -86,12 +98,50 @@ impl Transfer {
         request: R,
         options: CallOptions<'_>,
     ) -> Result<R::Answer, AskError> {
-        let peer = self
-            .roster
+        Ok(call_with(&self.control, self.peer(node)?, request, options).await?)
+    }
+
+    /// Like [`Self::ask_with`], but does not copy the content of the answer.
+    async fn ask_range(
+        &self,
+        node: NodeId,
+        request: Read,
+        options: CallOptions<'_>,
+    ) -> Result<Option<(u64, Option<Bytes>)>, AskError> {
+        let peer = self.peer(node)?;
+        Ok(call_decoding(&self.control, peer, request, options, read_answer::decode).await?)
+    }
+
+    fn peer(&self, node: NodeId) -> Result<PeerId, AskError> {
+        self.roster
             .load()
             .peer_of(node)
-            .ok_or(AskError::Unregistered)?;
-        Ok(call_with(&self.control, peer, request, options).await?)
+            .ok_or(AskError::Unregistered)
+    }
+
+    /// Returns the options of one read of a download, and shrinks `grant` to its size.
+    fn read_options(
+        &self,
+        grant: &mut Grant,
+        node: NodeId,
+        download_bytes: u64,
+        read_bytes: u64,
+    ) -> CallOptions<'static> {
+        let lane = self
+            .in_flight
+            .assign(grant, node, download_bytes, read_bytes);
+        CallOptions {
+            lane: Some(lane),
+            service_time: Some(self.stall_timeout),
+            framing: None,
+        }
+    }
+
+    fn has_other_holder(&self, owner: NodeId, holders: &[NodeId]) -> bool {
+        holders
+            .iter()
+            .chain([&owner])
+            .any(|node| *node != self.store.me)
     }
 
     /// Returns a lease on a blob, and downloads it first if necessary. `tree` is as in [`Claim`],
@@ -103,6 +153,7 @@ impl Transfer {
         blob: BlobRef,
         holders: &[NodeId],
         wanted_by: NodeId,
+        reuse: Reuse,
     ) -> Result<BlobLease, BlobError> {
         let owner = ticket.owner;
         if let Some(lease) = self.store.get_if_verified(owner, &blob) {
@@ -126,12 +177,7 @@ impl Transfer {
         if blob == BlobRef::of(&[]) {
             return self.on_disk(move |store| store.put(owner, &[])).await;
         }
-        if blob.size == 0
-            || holders
-                .iter()
-                .chain([&owner])
-                .all(|node| *node == self.store.me)
-        {
+        if blob.size == 0 || !self.has_other_holder(owner, holders) {
             return Err(BlobError::Missing(blob.hash));
         }
 
@@ -145,6 +191,7 @@ impl Transfer {
             },
             holders,
             wanted_by,
+            reuse,
             called_us,
         ))
         .await
@@ -157,6 +204,7 @@ impl Transfer {
         claim: Claim,
         holders: &[NodeId],
         wanted_by: NodeId,
+        reuse: Reuse,
         called_us: u64,
     ) -> Result<BlobLease, BlobError> {
         let owner = claim.ticket.owner;
@@ -168,14 +216,11 @@ impl Transfer {
         if lease.is_complete() {
             return Ok(lease.renewed());
         }
-        if let Some((_, error)) = last_failure
-            .as_ref()
-            .filter(|(failed_us, _)| *failed_us >= called_us)
-        {
-            return Err(error.clone());
-        }
+        check_failure_since(&last_failure, called_us)?;
 
-        let result = self.download(&lease, &claim, holders, wanted_by).await;
+        let result = self
+            .download(&lease, &claim, holders, wanted_by, reuse)
+            .await;
         *last_failure = result
             .as_ref()
             .err()
@@ -189,185 +234,31 @@ impl Transfer {
         claim: &Claim,
         holders: &[NodeId],
         wanted_by: NodeId,
+        reuse: Reuse,
     ) -> Result<BlobLease, BlobError> {
         let download = Download {
             transfer: self,
             claim,
-            lease,
-            partial: None,
+            target: Target::Blob(lease, None),
             wanted_by,
         };
         if claim.blob.size <= BLOCK_BYTES {
             return download.run(holders).await.map(|()| lease.renewed());
         }
+
         let begun = lease.clone();
-        let finished = lease.clone();
         let partial = self.on_disk(move |_| Store::begin(&begun)).await?;
-        Download {
-            partial: Some(&partial),
+        let download = Download {
+            target: Target::Blob(lease, Some(&partial)),
             ..download
-        }
-        .run(holders)
-        .await?;
-        self.on_disk(move |store| store.finish(&finished)).await
-    }
-
-    /// Fetches a directory with its files, and shares their leases. Concurrent callers share the
-    /// work and its failure.
-    pub(crate) async fn fetch_shared_tree(
-        &self,
-        ticket: &Ticket,
-        root: BlobRef,
-        holders: &[NodeId],
-    ) -> Result<Arc<LeasedTree>, BlobError> {
-        let owner = ticket.owner;
-        let called_us = clock::monotonic_us();
-        let lease = self.fetch(ticket, None, root, holders, owner).await?;
-
-        let mut last_failure = lease.download().lock().await;
-        if let Some(tree) = self.store.shared_tree(owner, &root) {
-            return Ok(tree);
-        }
-        if let Some((_, error)) = last_failure
-            .as_ref()
-            .filter(|(failed_us, _)| *failed_us >= called_us)
-        {
-            return Err(error.clone());
-        }
-
-        let result = self.fetch_listed(ticket, &lease, holders).await;
-        *last_failure = result
-            .as_ref()
-            .err()
-            .map(|error| (clock::monotonic_us(), error.clone()));
-        Ok(self.store.share_tree(lease.clone(), result?))
-    }
-
-    /// Returns the leases of the files that a directory lists.
-    async fn fetch_listed(
-        &self,
-        ticket: &Ticket,
-        root: &BlobLease,
-        holders: &[NodeId],
-    ) -> Result<Vec<BlobLease>, BlobError> {
-        let store = Arc::clone(&self.store);
-        let listed = root.clone();
-        let read = move || store.listing(&listed).map(|tree| distinct_files(&tree));
-
-        // A listing of one block has just been written or checked, so it is in the page cache.
-        let files = if root.blob().size <= BLOCK_BYTES {
-            read()?
-        } else {
-            on_pool(read).await?
         };
+        download
+            .copy_local_blocks(lease, &partial, reuse, holders)
+            .await;
+        download.run(holders).await?;
 
-        let mut leases = self
-            .fetch_files(ticket, root.clone(), files, holders, ticket.owner)
-            .await?;
-        Ok(leases.split_off(1))
-    }
-
-    /// Fetches the files of a directory concurrently. Returns the leases of the directory and its
-    /// files.
-    pub(crate) async fn fetch_files(
-        &self,
-        ticket: &Ticket,
-        root: BlobLease,
-        files: BTreeSet<BlobRef>,
-        holders: &[NodeId],
-        wanted_by: NodeId,
-    ) -> Result<Vec<BlobLease>, BlobError> {
-        let store = Arc::clone(&self.store);
-        let owner = ticket.owner;
-        let tree = Some(root.blob());
-        let mut leases = vec![root];
-        let mut missing = Vec::new();
-
-        // `fetch` also checks for a local copy, but doing that for many files would block the async
-        // thread.
-        if files.len() > READS_MAX {
-            let checked = on_pool(move || {
-                for file in files {
-                    match store.get(owner, &file) {
-                        Some(lease) => leases.push(lease),
-                        None => missing.push(file),
-                    }
-                }
-                Ok((leases, missing))
-            });
-            (leases, missing) = checked.await?;
-        } else {
-            missing.extend(files);
-        }
-
-        self.store.check_disk_for(owner, &missing)?;
-        let fetches =
-            stream::iter(missing).map(|blob| self.fetch(ticket, tree, blob, holders, wanted_by));
-        leases.extend(
-            fetches
-                .buffer_unordered(READS_MAX)
-                .try_collect::<Vec<_>>()
-                .await?,
-        );
-        Ok(leases)
-    }
-
-    /// Fetches a file, or a directory with its files, unless it needs more than `limit_bytes` of
-    /// the quota.
-    pub(crate) async fn fetch_all(
-        &self,
-        ticket: &Ticket,
-        blob: BlobRef,
-        holders: &[NodeId],
-        limit_bytes: u64,
-    ) -> Result<Vec<BlobLease>, BlobError> {
-        self.fetch_whole(ticket, blob, holders, limit_bytes, ticket.owner)
-            .await
-    }
-
-    /// Like [`Self::fetch_all`], for a blob that this node's user has asked for. It may use the
-    /// whole quota.
-    ///
-    /// It is still stored for the ticket's owner, so that a directory cannot name this node's
-    /// private blobs.
-    pub(crate) async fn fetch_for_user(
-        &self,
-        ticket: &Ticket,
-        blob: BlobRef,
-        holders: &[NodeId],
-    ) -> Result<Vec<BlobLease>, BlobError> {
-        self.fetch_whole(
-            ticket,
-            blob,
-            holders,
-            self.store.capacity.quota_bytes,
-            self.store.me,
-        )
-        .await
-    }
-
-    async fn fetch_whole(
-        &self,
-        ticket: &Ticket,
-        blob: BlobRef,
-        holders: &[NodeId],
-        limit_bytes: u64,
-        wanted_by: NodeId,
-    ) -> Result<Vec<BlobLease>, BlobError> {
-        check_fit(blob, &BTreeSet::new(), limit_bytes)?;
-        let root = self.fetch(ticket, None, blob, holders, wanted_by).await?;
-        if !ticket.covers_files_of(&blob.hash) {
-            return Ok(vec![root]);
-        }
-
-        let listed = root.clone();
-        let files = self
-            .on_disk(move |store| store.files(&listed))
-            .await?
-            .unwrap_or_default();
-        check_fit(blob, &files, limit_bytes)?;
-        self.fetch_files(ticket, root, files, holders, wanted_by)
-            .await
+        let finished = lease.clone();
+        self.on_disk(move |store| store.finish(&finished)).await
     }
 
     async fn on_disk<T: Send + 'static>(
@@ -380,13 +271,13 @@ impl Transfer {
     }
 }
 
-/// Fails if a blob and the files that it lists take more than `limit_bytes` of the quota.
-fn check_fit(root: BlobRef, files: &BTreeSet<BlobRef>, limit_bytes: u64) -> Result<(), BlobError> {
-    let bytes = files.iter().fold(quota_bytes(root.size), |sum, file| {
-        sum.saturating_add(quota_bytes(file.size))
-    });
-    if bytes > limit_bytes {
-        return Err(BlobError::Full { bytes, limit_bytes });
+/// Fails with the error of a concurrent download, which is one that failed after `called_us`.
+fn check_failure_since(
+    last_failure: &Option<(u64, BlobError)>,
+    called_us: u64,
+) -> Result<(), BlobError> {
+    match last_failure {
+        Some((failed_us, error)) if *failed_us >= called_us => Err(error.clone()),
+        _ => Ok(()),
     }
-    Ok(())
 }

@@ -23,7 +23,8 @@ use crate::store::BLOCK_BYTES;
 
 /// Maximum number of holders of one download, besides the origin.
 pub(crate) const HOLDERS_MAX: usize = 8;
-/// A blob of at most this many bytes is not worth a round trip to ask the origin for other holders.
+/// A download of at most this many bytes is not worth a round trip to ask the origin for other
+/// holders.
 pub(super) const SMALL_BYTES: u64 = 1 << 20;
 /// A holder's backlog may have these bytes, plus those that it delivered within [`BACKLOG_MS`].
 const BACKLOG_BYTES_MIN: u64 = 256 << 10;
@@ -48,6 +49,15 @@ pub(super) enum Outcome {
     Silent(String),
     /// The holder denied the request or sent wrong data.
     Rejected(&'static str),
+}
+
+impl From<AskError> for Outcome {
+    fn from(error: AskError) -> Self {
+        match error {
+            AskError::Timeout { .. } => Self::Silent(error.to_string()),
+            _ => Self::Failed(error.to_string()),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -93,6 +103,8 @@ impl Holder {
 #[derive(Debug)]
 pub(super) struct Plan {
     size: u64,
+    /// The bytes that were missing at the start.
+    wanted_bytes: u64,
     missing: ByteRanges,
     origin: NodeId,
     holders: BTreeMap<NodeId, Holder>,
@@ -115,9 +127,12 @@ impl Plan {
         origin: NodeId,
         stall_ms: u64,
     ) -> Self {
+        let missing = &ByteRanges::from(0..size) - present;
+        let (gaps, _) = missing.boundaries().as_chunks();
         Self {
             size,
-            missing: &ByteRanges::from(0..size) - present,
+            wanted_bytes: gaps.iter().map(|[start, end]| end - start).sum(),
+            missing,
             origin,
             holders: BTreeMap::new(),
             dropped: BTreeMap::new(),
@@ -145,7 +160,8 @@ impl Plan {
     /// Returns whether to ask the origin for more holders. If so, the caller must call
     /// [`Self::on_located`] later.
     pub(super) fn start_locating(&mut self) -> bool {
-        self.is_locating = self.size > SMALL_BYTES && self.holders.contains_key(&self.origin);
+        self.is_locating =
+            self.wanted_bytes > SMALL_BYTES && self.holders.contains_key(&self.origin);
         self.is_locating
     }
 
@@ -155,6 +171,10 @@ impl Plan {
             Ok(holders) => self.add_holders(holders),
             Err(error) => self.drop_holder(self.origin, error.to_string()),
         }
+    }
+
+    pub(super) const fn wanted_bytes(&self) -> u64 {
+        self.wanted_bytes
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -295,16 +315,20 @@ impl Plan {
 
     /// Returns the first missing range that is not covered by an on-time request.
     fn needed(&self, now_ms: u64) -> Option<Range<u64>> {
-        let mut needed = self.missing.clone();
+        let mut requested = ByteRanges::empty();
         for holder in self.holders.values().filter(|it| !self.is_late(now_ms, it)) {
             for (range, _) in &holder.requests {
-                needed -= ByteRanges::from(range.clone());
+                requested |= ByteRanges::from(range.clone());
             }
         }
-        needed
-            .boundaries()
-            .first_chunk()
-            .map(|[start, end]| *start..*end)
+
+        // Local copies can leave thousands of gaps, so look at only as many as necessary.
+        let (gaps, _) = self.missing.boundaries().as_chunks();
+        gaps.iter().find_map(|[start, end]| {
+            let needed = &ByteRanges::from(*start..*end) - &requested;
+            let [start, end] = *needed.boundaries().first_chunk()?;
+            Some(start..end)
+        })
     }
 
     /// Returns the prefix of `needed` to request from `node` now, if any.
@@ -349,7 +373,8 @@ impl Plan {
         let elapsed_ms = now_ms.saturating_sub(self.started_ms + self.late_ms());
         let is_behind =
             self.written_bytes < self.origin_bytes_per_ms.unwrap_or_default() * elapsed_ms / 2;
-        self.is_locating || (self.size > SMALL_BYTES && self.others().any(is_healthy) && !is_behind)
+        self.is_locating
+            || (self.wanted_bytes > SMALL_BYTES && self.others().any(is_healthy) && !is_behind)
     }
 
     fn others(&self) -> impl Iterator<Item = &Holder> {

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind, Read as _, Write};
 use std::path::Path;
 
-use mesh30k_api::blobs::BlobRow;
+use mesh30k_api::blobs::{BlobRow, ContentQuery};
 use mesh30k_api::routes;
 use mesh30k_platform::files::confined::{ConfinedDir, Rules};
 use mesh30k_types::blob::{
@@ -30,6 +30,15 @@ const DRAFT: &str = "content";
 /// 350,000 files, but their paths could imply 8 million directories.
 const ENTRIES_MAX: usize = 1_000_000;
 
+/// How one pass over a blob's content has ended.
+enum Copied {
+    Whole,
+    /// The writer failed.
+    Unwritten(io::Error),
+    /// The content does not match the hash.
+    Mismatch(ClientError),
+}
+
 impl ApiClient {
     /// Writes a blob that the node has to `output`. Returns the writer's error, if any, as the
     /// inner result.
@@ -41,7 +50,27 @@ impl ApiClient {
         blob: BlobRef,
         output: &mut dyn Write,
     ) -> Result<io::Result<()>, ClientError> {
-        let request = routes::BLOB_CONTENT.at(&blob.hash).into_request()?;
+        let error = match self.copy_blob(blob, true, output)? {
+            Copied::Whole => return Ok(output.flush()),
+            Copied::Unwritten(error) => return Ok(Err(error)),
+            Copied::Mismatch(error) => error,
+        };
+        // The node has not hashed its copy. Make it do so, because it then drops a damaged one, and
+        // can fetch it again.
+        self.copy_blob(blob, false, &mut io::sink())?;
+        Err(error)
+    }
+
+    fn copy_blob(
+        &self,
+        blob: BlobRef,
+        client_verifies: bool,
+        output: &mut dyn Write,
+    ) -> Result<Copied, ClientError> {
+        let request = routes::BLOB_CONTENT
+            .at(&blob.hash)
+            .query(&ContentQuery { client_verifies })
+            .into_request()?;
         let mut content = self.open_body(&request, None)?;
 
         let mut hasher = blake3::Hasher::new();
@@ -61,14 +90,15 @@ impl ApiClient {
 
             hasher.update(&buffer[..count]);
             if let Err(error) = output.write_all(&buffer[..count]) {
-                return Ok(Err(error));
+                return Ok(Copied::Unwritten(error));
             }
         }
 
         if hasher.finalize() != blob.hash.0 {
-            return Err(self.unexpected(&request.target, "the content does not match its hash"));
+            let reason = "the content does not match its hash";
+            return Ok(Copied::Mismatch(self.unexpected(&request.target, reason)));
         }
-        Ok(output.flush())
+        Ok(Copied::Whole)
     }
 
     /// Saves a file or directory that the node has as `target`, which must not exist.
