@@ -12,7 +12,10 @@
 //! | `GET /v1/tasks/{id}/overview` | | [`PartsOverview`] |
 //! | `GET /v1/tasks/{id}/usage` | | a [`PartUsage`] for each of up to 256 running parts |
 //! | `GET /v1/tasks/{id}/parts/{part}/tails` | | [`PartTails`] |
-//! | `GET /v1/tasks/{id}/parts/{part}/output?wait_ms=MS&keep=BOOL` | | the output archive, or 204 if there is none yet |
+//! | `GET /v1/tasks/{id}/parts/{part}/output?wait_ms=MS&keep=BOOL&offset=N` | | the output archive, or 204 if there is none yet |
+//! | `GET /v1/tasks/{id}/parts/{part}/output-hash?offset=N&bytes=N` | | the BLAKE3 hash of a range of that archive |
+//! | `GET /v1/tasks/{id}/parts/{part}/live?stdout=N&stderr=N` | | [`LiveFrame`]s, until the attempt ends |
+//! | `POST /v1/tasks/{id}/stdin` | the stdin of a task with `streams_stdin` | [`TaskStatus`], once that or the part has ended |
 //! | `GET /v1/tasks/{id}/parts/{part}/log?stream=stdout&offset=N` | | [`LogChunk`] |
 //! | `POST /v1/tasks/{id}/acknowledge` | [`AcknowledgeRequest`] | [`TaskStatus`] |
 //! | `GET /v1/tasks/{id}/revision?number=N` | | [`RevisionAnswer`] |
@@ -33,6 +36,7 @@ mod overview;
 mod params;
 mod revision;
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{Hash, NodeId, TxId, Uftns};
@@ -54,13 +58,14 @@ pub use mesh30k_tasks_core::status::{
 };
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::FileList;
+use mesh30k_types::output::LogStream;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::overview::{HostParts, PartSpan, PartsOverview};
 pub use self::params::{
-    ChangeParams, EndedParams, FileParams, FilesParams, ListParams, LogParams, OutputParams,
-    PartPath, PartsParams, StoppedParams, TunnelParams,
+    ChangeParams, EndedParams, FileParams, FilesParams, ListParams, LiveParams, LogParams,
+    OutputParams, PartPath, PartsParams, RangeParams, StoppedParams, TunnelParams,
 };
 pub use self::revision::{RevisionAnswer, RevisionParams};
 use crate::calls::Content;
@@ -231,6 +236,18 @@ pub struct LogChunk {
     pub data: Content,
 }
 
+/// One Borsh value in the response to `GET /v1/tasks/{id}/parts/{part}/live`.
+///
+/// The response follows one attempt. Its end says nothing about the output: only the part's result
+/// is complete.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum LiveFrame {
+    /// The attempt. This frame comes first.
+    Source(LogSource),
+    /// The next bytes of a stream.
+    Output(LogStream, Vec<u8>),
+}
+
 /// Where the files of a part without a result come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
@@ -294,7 +311,18 @@ pub struct StreamTail {
 }
 
 /// Identifies one attempt to run a part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+    BorshSerialize,
+    BorshDeserialize,
+)]
 pub struct LogSource {
     pub host: NodeId,
     /// Number of earlier runs that were given up.

@@ -20,15 +20,16 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::{self, Read};
+use std::io::{self, BufReader, Read};
 use std::time::Duration;
 
+use borsh::BorshDeserialize as _;
 use mesh30k_api::routes;
 use mesh30k_api::tasks::{
     AcknowledgeRequest, AgentQuery, CancelAnswer, CancelRequest, ChangeParams, EndedParams,
-    ListParams, LogChunk, LogParams, OutputParams, PartRow, PartSpec, PartsParams, Program,
-    ProofRow, RESULTS_PAGE_MAX, RetryRequest, TASKS_PAGE_MAX, TaskFilter, TaskOptions, TaskPage,
-    TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
+    ListParams, LiveFrame, LiveParams, LogChunk, LogParams, OutputParams, PartRow, PartSpec,
+    PartsParams, Program, ProofRow, RESULTS_PAGE_MAX, RangeParams, RetryRequest, TASKS_PAGE_MAX,
+    TaskFilter, TaskOptions, TaskPage, TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
 };
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
@@ -223,6 +224,48 @@ impl ApiClient {
         )
     }
 
+    /// Follows the current or the next attempt of a native part, from these bytes of its stdout and
+    /// stderr. The frames end with that attempt, or with the connection.
+    pub fn live_output(
+        &self,
+        id: &Hash,
+        part: u32,
+        [stdout, stderr]: [u64; 2],
+    ) -> Result<impl Iterator<Item = LiveFrame> + use<>, ClientError> {
+        let query = LiveParams { stdout, stderr };
+        let request = routes::LIVE_OUTPUT.at(id, part).query(&query);
+        let mut body = BufReader::new(self.open_body(&request.into_request()?, None)?);
+        Ok(std::iter::from_fn(move || {
+            LiveFrame::deserialize_reader(&mut body).ok()
+        }))
+    }
+
+    /// Sends the stdin of a task with `streams_stdin`, as it is read. The job sees end-of-file only
+    /// if `stdin` ends without an error. Otherwise the task fails.
+    pub fn send_stdin(&self, id: &Hash, stdin: &mut dyn Read) -> Result<TaskStatus, ClientError> {
+        let path = routes::SEND_STDIN.path().replace("{id}", &id.to_string());
+        let request = self
+            .post_once(&path)?
+            .content_type("application/octet-stream")
+            .config()
+            .timeout_global(None)
+            .build();
+        let answer = request.send(ureq::SendBody::from_reader(stdin));
+        self.sanitise_status(id, self.read(&path, answer)?)
+    }
+
+    /// Returns the hash of `bytes` bytes of a part's output archive, from `offset`.
+    pub fn hash_output(
+        &self,
+        id: &Hash,
+        part: u32,
+        offset: u64,
+        bytes: u64,
+    ) -> Result<Hash, ClientError> {
+        let query = RangeParams { offset, bytes };
+        self.call_without_timeout(routes::PART_OUTPUT_HASH.at(id, part).query(&query))
+    }
+
     /// Returns a task's timeline, oldest entry first.
     pub fn task_timeline(&self, id: &Hash) -> Result<Vec<TimelineEntry>, ClientError> {
         self.call(routes::TASK_TIMELINE.at(id))
@@ -235,7 +278,7 @@ impl ApiClient {
         id: &Hash,
         part: u32,
     ) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
-        self.open_output(id, part, false)
+        self.open_output(id, part, OutputParams::default())
     }
 
     /// Like [`Self::part_output`], but the node keeps the archive until
@@ -245,7 +288,25 @@ impl ApiClient {
         id: &Hash,
         part: u32,
     ) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
-        self.open_output(id, part, true)
+        self.peek_output_from(id, part, 0, None)
+    }
+
+    /// Like [`Self::peek_output`], from the byte `offset`. With a `hash`, it fails if the part has
+    /// another result by now.
+    pub fn peek_output_from(
+        &self,
+        id: &Hash,
+        part: u32,
+        offset: u64,
+        hash: Option<Hash>,
+    ) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
+        let query = OutputParams {
+            keep: true,
+            offset,
+            hash,
+            ..OutputParams::default()
+        };
+        self.open_output(id, part, query)
     }
 
     /// Tells the node that these outputs are stored elsewhere, so that it may evict them.
@@ -263,11 +324,11 @@ impl ApiClient {
         &self,
         id: &Hash,
         part: u32,
-        keep: bool,
+        query: OutputParams,
     ) -> Result<Option<Box<dyn Read + '_>>, ClientError> {
         let query = OutputParams {
             wait_ms: POLL.as_millis() as u64,
-            keep,
+            ..query
         };
         let body = self.call_stream(routes::PART_OUTPUT.at(id, part).query(&query))?;
         Ok(body.map(|body| body as Box<dyn Read>))

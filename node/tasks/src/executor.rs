@@ -123,6 +123,8 @@ pub(crate) struct RunOptions {
     pub(crate) is_withdrawable: bool,
     /// The checkpoint from which a native job continues.
     pub(crate) resume: Option<Checkpoint>,
+    /// True if a native job gets its stdin through a tunnel.
+    pub(crate) streams_stdin: bool,
     /// Receives the job's new checkpoints.
     pub(crate) checkpoints: watch::Sender<RunCheckpoints>,
 }

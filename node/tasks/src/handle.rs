@@ -26,9 +26,10 @@ use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
 use mesh30k_tasks_wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest,
-    DataRequest, FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX,
-    OfferRequest, PaidRequest, ProgramAgeRequest, RanksRequest, Refusable, Reservation, RunOrder,
-    RunUsageRequest, SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest, UsageRequest,
+    DataRequest, FilesRequest, HoldingsRequest, LogOffsetsRequest, LogRequest, LogTailsRequest,
+    MESSAGE_BYTES_MAX, OfferRequest, PaidRequest, ProgramAgeRequest, RanksRequest, Refusable,
+    Reservation, RunOrder, RunUsageRequest, SumRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest,
+    UsageRequest,
 };
 use mesh30k_types::caller::Caller;
 use mesh30k_types::failure::Failure;
@@ -565,6 +566,9 @@ impl TaskHandle {
                     .executor
                     .log((from.id, run), stream, offset)
                     .await?))
+            }
+            TaskCall::LogOffsets(request) => {
+                LogOffsetsRequest::answer(&Ok(self.host.log_offsets(from.id, request.0).await?))
             }
             TaskCall::LogTails(request) => {
                 LogTailsRequest::answer(&Ok(self.executor.log_tails((from.id, request.0)).await?))

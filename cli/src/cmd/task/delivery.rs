@@ -24,7 +24,7 @@ pub(super) mod recording;
 pub(super) mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read, Seek as _, Write as _};
+use std::io::{Read as _, Seek as _, Write as _};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
@@ -36,7 +36,7 @@ use mesh30k_terminal::{count, sentence};
 use mesh30k_types::output::{Exit, Omission, OutputIndex, PathSample, is_setting};
 use tempfile::SpooledTempFile;
 
-use self::archive::{Archive, is_gone};
+use self::archive::{Archive, ArchiveBytes, is_gone};
 use self::destination::{Destination, results_dir};
 use self::ended_parts::EndedParts;
 use self::failures::{Failures, Tail};
@@ -168,7 +168,12 @@ impl Delivery {
         if group::is_labelled(&self.task) {
             self.live_group = Some(LiveGroup::new(spec.options.together));
         } else if self.task.parts == 1 || spec.program.connectivity().ranks.is_some() {
-            self.live = Some(LivePart::new(!self.streams.stdout.is_terminal()));
+            let mut live = LivePart::new(!self.streams.stdout.is_terminal());
+            // Otherwise, it connects after the first poll, which spares a short job the tunnel.
+            if spec.options.streams_stdin {
+                live.connect(&self.client, self.task.id);
+            }
+            self.live = Some(live);
         }
     }
 
@@ -428,14 +433,17 @@ impl Delivery {
 
     fn deliver_all(&mut self) -> Result<()> {
         let mut ended = EndedParts::default();
-        while let Some(rows) = ended.next(&self.client, &mut self.task)? {
+        loop {
+            ended.set_waiting(!self.live.as_ref().is_some_and(LivePart::is_following));
+            let Some(rows) = ended.next(&self.client, &mut self.task)? else {
+                break;
+            };
             let is_idle = rows.is_empty();
             self.deliver_ended(rows)?;
 
             if let Some(live) = &mut self.live {
                 self.streams.progress.clear();
-                // An unavailable log only delays the output, because the result contains it too.
-                live.poll(&self.client, &self.task.id, 0, |stream, bytes| {
+                live.follow(&self.client, self.task.id, |stream, bytes| {
                     self.streams.print(stream, bytes)
                 })?;
             }
@@ -589,7 +597,7 @@ impl Delivery {
             destination.save_stdout(&origin, index.stdout_bytes, &mut stdout)?;
             rest_bytes = rest_bytes.saturating_sub(index.stdout_bytes);
         }
-        archive.copy_to(rest_bytes, &mut io::sink())?;
+        archive.skip(rest_bytes)?;
 
         destination.save(&origin, &index, &mut archive)?;
         destination.retire_earlier_runs(&origin)?;
@@ -652,7 +660,7 @@ impl Delivery {
         &mut self,
         row: &PartRow,
         index: &OutputIndex,
-        streams: &mut impl Read,
+        streams: &mut impl ArchiveBytes,
         live: Option<&LivePart>,
     ) -> Result<()> {
         if index.exit == Exit::Stopped {
@@ -715,7 +723,7 @@ impl Delivery {
         &mut self,
         row: &PartRow,
         index: &OutputIndex,
-        streams: &mut impl Read,
+        streams: &mut impl ArchiveBytes,
         live: Option<&LivePart>,
     ) -> Result<()> {
         self.outcome.stopped_parts += 1;

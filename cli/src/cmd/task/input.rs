@@ -8,6 +8,7 @@ mod each;
 pub(super) mod hazards;
 mod row_name;
 pub(crate) mod source;
+mod split;
 mod stdin;
 mod table;
 pub(super) mod template;
@@ -17,24 +18,22 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal as _, Read, Write as _};
 use std::num::NonZeroUsize;
-use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::sync_channel;
-use std::thread;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use mesh30k_api::tasks::{PARTS_MAX, PartSpec};
-use mesh30k_client::blobs::{LocalTree, Selection, blob_ref};
+use mesh30k_api::tasks::{PartSpec, TaskSpec};
+use mesh30k_client::ApiClient;
+use mesh30k_client::blobs::{LocalTree, Selection};
 use mesh30k_client::manifest::Decisions;
-use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_table::DecimalMark;
-use mesh30k_tasks::split::{Format, Splitter};
+use mesh30k_tasks::split::Format;
 use mesh30k_types::blob::BlobRef;
 
 use self::array::Array;
 use self::hazards::Draft;
 use self::source::{Kind, Restriction};
+pub(super) use self::stdin::OwnPipe;
 use self::table::Table;
 use self::template::{CommandLine, Placeholder, Values, placeholder_near};
 use self::tree::Root;
@@ -344,6 +343,39 @@ impl Input {
         }))
     }
 
+    /// Gives `spec` its only part, if the input is a pipe of this command's own. Returns the pipe
+    /// if the task must get it as a stream.
+    pub(super) fn store_pipe(
+        &self,
+        client: &ApiClient,
+        line: &CommandLine,
+        spec: &mut TaskSpec,
+    ) -> Result<Option<OwnPipe>> {
+        if self.text.is_some() || self.file().is_some() {
+            return Ok(None);
+        }
+        let Some(mut pipe) = OwnPipe::open()? else {
+            return Ok(None);
+        };
+
+        // A public network has no tunnels.
+        let streams = !pipe.has_ended() && client.status()?.kind.is_membership_closed();
+        let stdin = if streams {
+            store_stream(client, io::empty())?
+        } else {
+            store_stream(client, &mut pipe)?
+        };
+        spec.options.streams_stdin = streams;
+        spec.parts = vec![PartSpec {
+            name: String::new(),
+            stdin,
+            args: line.expand(&Values::default()),
+            mounts: Vec::new(),
+            values: Vec::new(),
+        }];
+        Ok(streams.then_some(pipe))
+    }
+
     /// Stores the input in the node and returns the parts.
     pub(super) fn store(
         &self,
@@ -383,18 +415,20 @@ impl Input {
                 } else {
                     PART_BYTES_DEFAULT
                 };
-                let splitter =
-                    Splitter::new(self.open()?, *format, self.part_size.unwrap_or(default));
-                let stdins = store_parts(client, splitter).map_err(|error| match self.file() {
+                let part_bytes = self.part_size.unwrap_or(default);
+                let upload = |batch: &[Vec<u8>]| client.put_blob_batch(batch);
+                let stored = split::store(self.open()?, *format, part_bytes, upload);
+                let stored = stored.map_err(|error| match self.file() {
                     Some(file) => error.context(file.display().to_string()),
                     None => error,
                 })?;
+                let stdins = stored.parts;
 
                 if let Some(file) = self
                     .file()
                     .filter(|file| file.is_file() && kind != Kind::Agent)
                 {
-                    sent.add_content(file, blob_ref(file)?);
+                    sent.add_content(file, stored.whole);
                 }
 
                 let has_equal_parts = stdins.iter().collect::<BTreeSet<_>>().len() < stdins.len();
@@ -497,39 +531,4 @@ fn store_stream(client: &ApiClient, mut reader: impl Read) -> Result<BlobRef> {
     let file = spool()
         .context("cannot copy the input to a temporary file; use --input FILE, or set TMPDIR")?;
     Ok(client.put_blob_file(file.path())?)
-}
-
-/// Stores each part as a blob. One part is hashed and uploaded while the next is read, so two are
-/// in memory.
-fn store_parts(client: &ApiClient, mut splitter: Splitter<impl BufRead>) -> Result<Vec<BlobRef>> {
-    thread::scope(|scope| -> Result<Vec<BlobRef>> {
-        let (sender, parts) = sync_channel::<Vec<u8>>(0);
-        let uploader = scope.spawn(move || {
-            parts
-                .into_iter()
-                .map(|part| client.put_blob_bytes(&part))
-                .collect::<Result<Vec<_>, ClientError>>()
-        });
-
-        let mut count = 0;
-        while let Some(part) = splitter.next_part()? {
-            count += 1;
-            if count > PARTS_MAX {
-                bail!(
-                    "the input has more than {PARTS_MAX} parts, which is the limit of a task; \
-                     raise --part-size"
-                );
-            }
-            if sender.send(part).is_err() {
-                // The uploader has failed and returns the reason.
-                break;
-            }
-        }
-
-        // Closing the channel ends the uploader.
-        drop(sender);
-        Ok(uploader
-            .join()
-            .unwrap_or_else(|panic| resume_unwind(panic))?)
-    })
 }

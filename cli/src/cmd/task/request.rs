@@ -36,7 +36,7 @@ use super::input::array::Array;
 use super::input::source::{Kind, Restriction, Source, native_hint};
 use super::input::template::{CommandLine, Placeholder};
 use super::input::tree::{MountArg, Root, hashes};
-use super::input::{Division, Input, Renewal, hazards};
+use super::input::{Division, Input, OwnPipe, Renewal, hazards};
 use super::record::origin::Sending;
 use super::{lookup, via};
 use crate::output::note;
@@ -224,6 +224,8 @@ pub(crate) struct Prepared {
     pub(super) ports: Vec<PortMapping>,
     /// The local ends of `ports`, unless the task is detached.
     pub(super) listeners: Listeners,
+    /// Set if the task gets its stdin while it runs.
+    pub(super) stdin: Option<OwnPipe>,
     pub(crate) unsent: Unsent,
 }
 
@@ -427,9 +429,18 @@ impl Request {
             self.job
                 .apply(&client, &mut spec.program, &line.shared, &mut mounts, image)?;
         let mut sent = mounts.take_sent();
-        spec.parts = self
-            .input
-            .store(&client, &division, kind, &line, &root, &mut sent)?;
+        // With --detach or --via, the task must not depend on this command once it is submitted.
+        let stays = !self.detach && client.via().is_none();
+        let mut stdin = None;
+        spec.parts.clear();
+        if stays && matches!(division, Division::Whole) && spec.can_stream_stdin() {
+            stdin = self.input.store_pipe(&client, &line, &mut spec)?;
+        }
+        if spec.parts.is_empty() {
+            spec.parts = self
+                .input
+                .store(&client, &division, kind, &line, &root, &mut sent)?;
+        }
         part_files.store(&client, &mut spec.parts, &mut sent)?;
 
         // Record where the code came from. A call to an agent has none.
@@ -472,6 +483,7 @@ impl Request {
             consent: self.consent,
             ports: self.job.port.clone(),
             listeners,
+            stdin,
             unsent: Unsent {
                 placeholders,
                 project: root.is_project.then_some(root.top),

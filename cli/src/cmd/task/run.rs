@@ -19,6 +19,7 @@ use signal_hook::iterator::Signals;
 
 use super::delivery::streams::ClosedStdout;
 use super::delivery::{Delivery, collector};
+use super::input::OwnPipe;
 use super::input::source::missing_agent_hint;
 use super::request::Prepared;
 use super::{forward, report};
@@ -67,6 +68,7 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
         consent,
         ports,
         listeners,
+        stdin,
         ..
     } = task;
 
@@ -87,8 +89,11 @@ pub(crate) fn run(session: &Session, task: Prepared) -> Result<u8> {
 
     // Each of the two threads sends one event.
     let (sender, events) = sync_channel(2);
-    let has_hung_up = on_interrupt(sender.clone())?;
+    let has_hung_up = on_interrupt(sender.clone(), stdin.as_ref())?;
     let task = submit(session, &client, &spec)?;
+    if let Some(stdin) = stdin {
+        stdin.send(client.clone(), task.id);
+    }
     listeners.forward(&client, task.id, 0)?;
 
     let mut delivery = Delivery::new(client.clone(), task.clone(), None, consent, session)?;
@@ -243,15 +248,21 @@ pub(super) fn cancel(client: &ApiClient, id: &Hash) -> Result<TaskStatus> {
 
 /// Sends an event on the first signal, and exits on the second. Returns whether the terminal has
 /// closed (SIGHUP).
-fn on_interrupt(events: SyncSender<Event>) -> Result<Arc<AtomicBool>> {
-    let mut signals =
-        Signals::new([SIGINT, SIGTERM]).context("cannot install the signal handler")?;
+fn on_interrupt(events: SyncSender<Event>, stdin: Option<&OwnPipe>) -> Result<Arc<AtomicBool>> {
+    let mut handled = vec![SIGINT, SIGTERM];
+    let mut signals = Signals::new(&handled).context("cannot install the signal handler")?;
     let has_hung_up = Arc::new(AtomicBool::new(false));
 
     // A handler would override `nohup`.
     if matches!(is_hangup_ignored(), Ok(false)) {
         signal_hook::flag::register(SIGHUP, Arc::clone(&has_hung_up))?;
         signals.add_signal(SIGHUP)?;
+        handled.push(SIGHUP);
+    }
+    if let Some(stdin) = stdin {
+        for signal in handled {
+            signal_hook::flag::register(signal, stdin.interruption())?;
+        }
     }
 
     thread::spawn(move || {

@@ -1,5 +1,6 @@
 //! Path and query parameters of `/v1/tasks`.
 
+use mesh30k_ledger::types::Hash;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::output::LogStream;
 use schemars::JsonSchema;
@@ -87,6 +88,31 @@ pub struct OutputParams {
     /// Keep protecting the output from eviction, until it is acknowledged.
     #[serde(default)]
     pub keep: bool,
+    /// Number of bytes to skip.
+    #[serde(default)]
+    pub offset: u64,
+    /// Fail unless the archive has this hash. It keeps a resumed download from mixing two results.
+    pub hash: Option<Hash>,
+}
+
+/// Query parameters of `GET /v1/tasks/{id}/parts/{part}/output-hash`.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RangeParams {
+    /// Number of bytes to skip.
+    pub offset: u64,
+    /// Number of bytes to hash.
+    pub bytes: u64,
+}
+
+/// Query parameters of `GET /v1/tasks/{id}/parts/{part}/live`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LiveParams {
+    /// Number of bytes of stdout to skip.
+    pub stdout: u64,
+    /// Number of bytes of stderr to skip.
+    pub stderr: u64,
 }
 
 /// Query parameters of `GET /v1/tasks/{id}/stopped-logs`.

@@ -13,6 +13,7 @@ pub(crate) mod jobs;
 mod json_array;
 mod output;
 mod parts;
+mod streams;
 mod tunnel;
 pub(crate) mod via;
 
@@ -69,6 +70,9 @@ pub(super) fn routes() -> Routes {
         .route(routes::TASK_USAGE, parts::usage)
         .route(routes::PART_TAILS, parts::tails)
         .route(routes::PART_OUTPUT, parts::output)
+        .route(routes::PART_OUTPUT_HASH, parts::output_hash)
+        .undescribed(routes::LIVE_OUTPUT.route(), streams::live)
+        .undescribed(routes::SEND_STDIN.route(), streams::stdin)
         .route(routes::STOPPED_LOGS, parts::stopped_logs)
         .route(routes::PART_LOG, parts::log)
         .route(routes::PART_FILES, parts::files)

@@ -1,6 +1,6 @@
 //! Streaming download of an output archive.
 
-use std::io;
+use std::io::{self, SeekFrom};
 
 use aide::OperationOutput;
 use aide::generate::GenContext;
@@ -11,7 +11,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use mesh30k_blobs::BlobLease;
 use tokio::fs::File;
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::http::problem::ApiError;
@@ -42,18 +42,29 @@ pub(crate) struct Download {
 }
 
 impl OutputResponse {
-    pub(crate) async fn open(lease: BlobLease) -> Result<Self, ApiError> {
+    /// Sends an archive from the byte `offset`.
+    pub(crate) async fn open(lease: BlobLease, offset: u64) -> Result<Self, ApiError> {
+        let size = lease.blob().size;
+        let left_bytes = size.checked_sub(offset).ok_or_else(|| {
+            ApiError::bad_request(format!(
+                "the offset exceeds the output, which has {size} bytes"
+            ))
+        })?;
         let permit = DOWNLOADS.try_acquire().map_err(|_| {
             ApiError::unavailable(format!(
                 "the node is already sending its limit of {DOWNLOADS_MAX} outputs; retry later"
             ))
         })?;
-        let file = File::open(lease.path())
+        let mut file = File::open(lease.path())
             .await
             .map_err(|error| ApiError::internal(&error))?;
+        if offset > 0 {
+            let sought = file.seek(SeekFrom::Start(offset)).await;
+            sought.map_err(|error| ApiError::internal(&error))?;
+        }
         Ok(Self::Ready(Box::new(Download {
             file,
-            left_bytes: lease.blob().size,
+            left_bytes,
             _lease: lease,
             _permit: permit,
         })))

@@ -9,9 +9,11 @@ use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{
     AcknowledgeRequest, EndedParams, FileParams, FilesParams, LogChunk, LogParams, OutputParams,
     PARTS_PAGE_MAX, PartFileChunk, PartFiles, PartPath, PartRow, PartTails, PartUsage,
-    PartsOverview, PartsParams, RESULTS_PAGE_MAX, StoppedLogs, StoppedParams, TaskStatus,
+    PartsOverview, PartsParams, RESULTS_PAGE_MAX, RangeParams, StoppedLogs, StoppedParams,
+    TaskStatus,
 };
 use mesh30k_api::wait::Wait;
+use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::{Task, TaskError, gate};
 use mesh30k_types::caller::Caller;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
@@ -105,7 +107,12 @@ pub(super) async fn output(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Segments(PartPath { id, part }): Segments<PartPath>,
-    Params(OutputParams { wait_ms, keep }): Params<OutputParams>,
+    Params(OutputParams {
+        wait_ms,
+        keep,
+        offset,
+        hash,
+    }): Params<OutputParams>,
 ) -> Result<OutputResponse, ApiError> {
     let task = find(&state, caller, &id)?;
     let keep = keep || !may_mark_read(caller, &task);
@@ -119,7 +126,23 @@ pub(super) async fn output(
     let Ok(lease) = timeout(Wait { wait_ms }.duration(), output).await else {
         return Ok(OutputResponse::Pending);
     };
-    OutputResponse::open(lease?).await
+    let lease = lease?;
+    if hash.is_some_and(|hash| hash != lease.blob().hash) {
+        return Err(ApiError::conflict(format!(
+            "part {part} has run again, and has another result now"
+        )));
+    }
+    OutputResponse::open(lease, offset).await
+}
+
+pub(super) async fn output_hash(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Segments(PartPath { id, part }): Segments<PartPath>,
+    Params(RangeParams { offset, bytes }): Params<RangeParams>,
+) -> Answer<Hash> {
+    let task = find(&state, caller, &id)?;
+    Ok(Json(task.hash_output(part, offset, bytes).await?))
 }
 
 pub(super) async fn log(

@@ -252,6 +252,11 @@ pub struct TaskOptions {
     /// parts that have succeeded pass on their files.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_failed: bool,
+    /// Starts the task before its stdin is known. The client must begin to send that to
+    /// `POST /v1/tasks/{id}/stdin` within a minute. It needs a private mesh, and one native part with
+    /// an empty `stdin` that is not idempotent, in a group or deferred.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub streams_stdin: bool,
     /// Runs every part, even if its result is cached.
     pub no_cache: bool,
     /// Never sends a part again if an agent may have started it. The task fails instead, and a
@@ -396,6 +401,11 @@ pub enum SpecError {
     IdempotentWithTunnels(&'static str),
     #[error("--all, --together and --nodes start all of their parts at once; remove {0}")]
     LimitOfGroup(&'static str),
+    #[error(
+        "`streams_stdin` needs one native part with an empty `stdin`, and none of `is_idempotent`, \
+         `all`, `together`, `after` and `within_ms`"
+    )]
+    StreamedStdin,
     #[error("--allow-failed applies only to the tasks of --after")]
     AllowFailedWithoutAfter,
     #[error("--exclude-host excludes every node that the task may use")]
@@ -563,6 +573,17 @@ impl TaskSpec {
         }
     }
 
+    /// Returns whether the task may start before its stdin is complete. It must start now, run on
+    /// one host at a time, and have no place in the result cache.
+    pub const fn can_stream_stdin(&self) -> bool {
+        let options = &self.options;
+        matches!(self.program, Program::Native(_))
+            && !self.program.is_idempotent()
+            && !options.is_group()
+            && options.after.is_empty()
+            && options.within_ms.is_none()
+    }
+
     /// Checks everything that can be checked without reading the task's files.
     pub fn check(&self) -> Result<(), SpecError> {
         if !(1..=PARTS_MAX).contains(&self.parts.len()) {
@@ -609,6 +630,10 @@ impl TaskSpec {
         }
         if let Program::Agent(query) = &self.program {
             query.check()?;
+        }
+        let has_one_empty_part = matches!(self.parts.as_slice(), [part] if part.stdin.size == 0);
+        if self.options.streams_stdin && !(has_one_empty_part && self.can_stream_stdin()) {
+            return Err(SpecError::StreamedStdin);
         }
         self.check_group()?;
         self.check_connectivity()?;

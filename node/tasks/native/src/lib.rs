@@ -53,6 +53,7 @@ mod program_age;
 mod protocol;
 mod runner;
 mod snapshot;
+mod stdin;
 mod view;
 
 pub use data_set::{DataDirError, JobView};
@@ -71,6 +72,7 @@ pub use protocol::{
 };
 pub use runner::{NativeRun, Runner, RunnerSettings, is_set_by_host};
 pub use snapshot::{Checkpointing, Snapshot, SnapshotEntry, SnapshotNews, Staging};
+pub use stdin::StdinPipe;
 
 /// The hidden first argument with which the `mesh30k` binary calls [`helper_main`].
 pub const HELPER_ARGUMENT: &str = "native-helper";

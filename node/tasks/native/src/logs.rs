@@ -4,9 +4,10 @@
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use mesh30k_types::output::LogStream;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::part_dir::log_path;
 
@@ -16,7 +17,12 @@ pub const TAIL_BYTES_MAX: usize = 16 << 10;
 /// The logs of one run. They are empty before it starts, and again after it has moved them into its
 /// output archive.
 #[derive(Clone, Debug, Default)]
-pub struct Logs(watch::Sender<Source>);
+pub struct Logs {
+    /// It also counts as changed whenever the helper reports new output.
+    source: watch::Sender<Source>,
+    /// Notified by a reader that waits for new output.
+    wanted: Arc<Notify>,
+}
 
 #[derive(Clone, Debug, Default)]
 enum Source {
@@ -49,13 +55,13 @@ impl Logs {
     /// Serves the logs at `stem` while `run` is in progress. If this future is dropped, it keeps
     /// their tails.
     pub(crate) async fn follow<T>(&self, stem: PathBuf, run: impl Future<Output = T>) -> T {
-        self.0.send_replace(Source::Live(stem));
+        self.source.send_replace(Source::Live(stem));
         let run = std::pin::pin!(run);
         // Dropping `run` makes the helper remove the files. The guard is declared later, so it is
         // dropped first.
         let _save = SaveTails(self);
         let outcome = run.await;
-        self.0.send_replace(Source::Empty);
+        self.source.send_replace(Source::Empty);
         outcome
     }
 
@@ -64,10 +70,30 @@ impl Logs {
     /// # Errors
     /// Fails if the log exists but cannot be read.
     pub fn read(&self, stream: LogStream, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
-        let Source::Live(stem) = self.0.borrow().clone() else {
+        let Source::Live(stem) = self.source.borrow().clone() else {
             return Ok(Vec::new());
         };
         Ok(read_from(&stem, stream, |length| offset.min(length), max_bytes)?.bytes)
+    }
+
+    /// Returns a future that waits for output that a [`Self::read`] after this call would miss. It
+    /// may also end without any.
+    pub fn growth(&self) -> impl Future<Output = ()> {
+        let mut changes = self.source.subscribe();
+        async move {
+            self.wanted.notify_one();
+            // This cannot fail, because `self` holds the sender.
+            _ = changes.changed().await;
+        }
+    }
+
+    /// Waits until a reader waits for new output.
+    pub(crate) async fn wanted(&self) {
+        self.wanted.notified().await;
+    }
+
+    pub(crate) fn report_growth(&self) {
+        self.source.send_modify(|_| {});
     }
 
     /// Returns the ends of the streams of a running or stopped part.
@@ -75,7 +101,7 @@ impl Logs {
     /// # Errors
     /// Fails if a log exists but cannot be read.
     pub fn tails(&self) -> io::Result<Option<Tails>> {
-        let Source::Live(stem) = self.0.borrow().clone() else {
+        let Source::Live(stem) = self.source.borrow().clone() else {
             return Ok(self.saved_tails());
         };
         let start = |length: u64| length.saturating_sub(TAIL_BYTES_MAX as u64);
@@ -87,7 +113,7 @@ impl Logs {
 
     /// Returns the ends of the streams of a stopped part. It performs no I/O.
     pub fn saved_tails(&self) -> Option<Tails> {
-        if let Source::Stopped(tails) = &*self.0.borrow() {
+        if let Source::Stopped(tails) = &*self.source.borrow() {
             Some(tails.clone())
         } else {
             None
@@ -101,7 +127,7 @@ impl Drop for SaveTails<'_> {
         let Self(logs) = self;
         match logs.tails() {
             Ok(tails) => drop(
-                logs.0
+                logs.source
                     .send_replace(tails.map_or(Source::Empty, Source::Stopped)),
             ),
             Err(error) => {

@@ -38,6 +38,7 @@ use tokio::time::{Instant, sleep_until};
 use self::projects::KeptProject;
 pub use self::projects::Submitter;
 use crate::live_files::{FileQueries, Responder};
+use crate::logs::Logs;
 use crate::part_dir::{PartDir, log_path};
 use crate::portal::Portal;
 use crate::protocol::{
@@ -45,6 +46,7 @@ use crate::protocol::{
     SentTree, TreeSource, frame, receive,
 };
 use crate::snapshot::SnapshotNews;
+use crate::stdin::StdinPipe;
 use crate::{DELEGATED_VARIABLE, suspend};
 
 /// A helper without the files of a project exits after it has been idle for one to two times this long.
@@ -85,6 +87,8 @@ pub(crate) struct Controls {
     pub(crate) usage: watch::Sender<Option<RunUsage>>,
     pub(crate) file_queries: FileQueries,
     pub(crate) portal: Portal,
+    pub(crate) logs: Logs,
+    pub(crate) stdin: StdinPipe,
     pub(crate) lease: Option<WriteLease>,
     /// Required if the launch has a project.
     pub(crate) submitter: Option<Submitter>,
@@ -100,6 +104,8 @@ impl Default for Controls {
             usage: watch::Sender::default(),
             file_queries: FileQueries::default(),
             portal: Portal::default(),
+            logs: Logs::default(),
+            stdin: StdinPipe::default(),
             lease: None,
             submitter: None,
             trees: Arc::new(|_, _| Err(Failure::internal("this program has no mounts"))),
@@ -117,6 +123,10 @@ struct Forwarded {
     responder: Option<Responder>,
     has_asked_for_portal: bool,
     use_reported_at: Option<Instant>,
+    is_held: bool,
+    /// Set until the helper reports new output.
+    watches_logs: bool,
+    has_stdin_ended: bool,
 }
 
 /// Dropping a helper closes its stdin. It then kills its part, cleans up and exits.
@@ -383,6 +393,7 @@ impl Helper {
     ) -> io::Result<Result<NativeExecution, Failure>> {
         let mut forwarded = Forwarded {
             is_suspended: *controls.suspended.borrow(),
+            is_held: launch.is_held,
             ..Forwarded::default()
         };
         let mut frames = frame(&Request::Run(Box::new(launch.clone())))?;
@@ -425,6 +436,16 @@ impl Helper {
                     }
                     Reply::Usage(usage) => {
                         controls.usage.send_replace(Some(usage));
+                        continue;
+                    }
+                    Reply::LogsGrew => {
+                        forwarded.watches_logs = false;
+                        controls.logs.report_growth();
+                        continue;
+                    }
+                    Reply::Stdin => {
+                        let pipe = descriptors::receive_one(&self.requests)?;
+                        controls.stdin.provide(pipe)?;
                         continue;
                     }
                     Reply::Files(answer) => {
@@ -497,6 +518,15 @@ impl Controls {
             }
             self.portal.used().await;
         };
+        let is_held = forwarded.is_held;
+        let logs_wanted = async {
+            // A request to the helper of a held part could cancel its start.
+            if is_held {
+                let mut progress = self.progress.subscribe();
+                drop(progress.wait_for(|it| it.started.is_some()).await);
+            }
+            self.logs.wanted().await;
+        };
 
         tokio::select! {
             biased;
@@ -520,6 +550,14 @@ impl Controls {
             () = self.portal.wanted(), if !forwarded.has_asked_for_portal => {
                 forwarded.has_asked_for_portal = true;
                 Request::Portal
+            }
+            () = logs_wanted, if !forwarded.watches_logs => {
+                forwarded.watches_logs = true;
+                Request::WatchLogs
+            }
+            () = self.stdin.ended(), if !forwarded.has_stdin_ended => {
+                forwarded.has_stdin_ended = true;
+                Request::EndStdin
             }
             () = used => {
                 forwarded.use_reported_at = Some(Instant::now());

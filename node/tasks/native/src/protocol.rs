@@ -161,6 +161,11 @@ pub(crate) enum Request {
     Tree(Result<SentTree, Failure>),
     /// Answers [`Reply::NeedsOutput`].
     OutputCreated(Result<(), Failure>),
+    /// Asks for one [`Reply::LogsGrew`]. A helper never sends it unasked, so a suspended node cannot
+    /// block it.
+    WatchLogs,
+    /// The pipe of [`Reply::Stdin`] has got all of the input.
+    EndStdin,
 }
 
 /// An [`InputTree`] on its way to a helper.
@@ -200,6 +205,10 @@ pub(crate) enum Reply {
     Ended(Result<NativeExecution, Failure>),
     /// The program has started.
     Supervising(ProcessTree),
+    /// The log files have grown since the last such reply.
+    LogsGrew,
+    /// The helper has sent the write end of the program's stdin back on its own stdin.
+    Stdin,
 }
 
 /// The optional kernel features that a helper can use.
@@ -242,6 +251,8 @@ pub(crate) struct Launch {
     pub(crate) args: Vec<String>,
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) stdin: Option<HostPath>,
+    /// True if the program reads a pipe, which the node fills.
+    pub(crate) streams_stdin: bool,
     pub(crate) mounts: Vec<Mount>,
     pub(crate) outputs: Outputs,
     /// The file for a large archive. The helper never creates it, so a cancelled part cannot leave

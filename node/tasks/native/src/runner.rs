@@ -44,6 +44,7 @@ use crate::protocol::{
     NativeExecution, RunUsage, Server, TreeSource,
 };
 use crate::snapshot::{Checkpointing, Staging};
+use crate::stdin::StdinPipe;
 use crate::{program_age, view};
 
 /// The variables from which numerical libraries take their number of threads.
@@ -109,6 +110,8 @@ pub struct NativeRun {
     /// The part's index in its task.
     pub part: u32,
     pub stdin: PathBuf,
+    /// If set, the program reads this instead of `stdin`.
+    pub stdin_pipe: Option<StdinPipe>,
     /// Provides the directories of the job's mounts. It is called only for those that the sandbox
     /// lacks.
     pub trees: TreeSource,
@@ -502,6 +505,7 @@ impl Runner {
 
         launch.access.devices = host_paths(gpus.devices().cloned())?;
         launch.stdin = (run.job.stdin.size > 0).then_some(HostPath(run.stdin));
+        launch.streams_stdin = run.stdin_pipe.is_some();
         launch.output = HostPath(run.output);
         launch.is_foreign = run.is_foreign && !launch.connectivity.is_interactive();
         launch.is_throttled = launch.is_foreign && self.0.backs_off_when_busy;
@@ -542,6 +546,8 @@ impl Runner {
             usage: run.usage,
             file_queries: run.file_queries,
             portal: run.portal,
+            logs: run.logs.clone(),
+            stdin: run.stdin_pipe.unwrap_or_default(),
             suspended: run.suspended,
             stop: run.stop,
             progress: run.hold.unwrap_or_default(),
@@ -640,6 +646,7 @@ impl Runner {
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .into(),
             stdin: None,
+            streams_stdin: false,
             checkpoint: None,
             mounts: Vec::new(),
             outputs: Outputs::OutDir,

@@ -6,15 +6,17 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mesh30k_ledger::types::NodeId;
-use mesh30k_native::{FileQueries, LiveFiles, Logs, Portal, Tail, Tails};
+use mesh30k_native::{FileQueries, LiveFiles, Logs, Portal, StdinPipe, Tail, Tails};
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::host::queue::Ticket;
 use mesh30k_tasks_wire::{LogTail, LogTails, RankRun, RunKey, RunUsage};
 use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
+use mesh30k_types::output::LogStream;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore, watch};
+use tokio_util::sync::CancellationToken;
 
 use super::Executor;
 use crate::services::blocking;
@@ -26,10 +28,15 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(6);
 /// Maximum number of tunnels of one run. It is below the budget between two members, so one job
 /// cannot use that up.
 const TUNNELS_MAX: usize = 384;
+/// Maximum size of one read of a log that is being followed.
+const FOLLOWED_BYTES_MAX: usize = 512 << 10;
 
 /// The running and the recently stopped parts, own and foreign.
 #[derive(Default)]
-pub(super) struct LiveRuns(Mutex<Runs>);
+pub(super) struct LiveRuns {
+    runs: Mutex<Runs>,
+    registered: Notify,
+}
 
 #[derive(Default)]
 struct Runs {
@@ -42,6 +49,10 @@ pub(crate) struct LiveRun {
     pub(super) logs: Logs,
     pub(super) usage: watch::Sender<Option<mesh30k_native::RunUsage>>,
     pub(crate) portal: Portal,
+    /// Used only if the run's stdin is a stream.
+    pub(crate) stdin: StdinPipe,
+    /// Cancelled when the run leaves the registry.
+    pub(crate) ended: CancellationToken,
     /// Where the ranks of the run's task are, once the requester has sent that.
     pub(crate) ranks: OnceCell<Vec<RankRun>>,
     /// Its place in the host's queue, once a native run has its resources.
@@ -57,6 +68,7 @@ pub(crate) struct DialingJob {
     pub(crate) key: RunKey,
     pub(crate) run: Arc<LiveRun>,
     pub(crate) connectivity: Connectivity,
+    pub(crate) streams_stdin: bool,
 }
 
 /// Keeps a run in the registry until it is dropped. It must outlive the run, which saves its tails
@@ -110,6 +122,32 @@ impl Executor {
             return Err(Failure::unavailable("the job is frozen"));
         }
         Ok(run)
+    }
+
+    /// Waits until a native run has output beyond `offsets`, and returns some of its stdout and
+    /// stderr. It also waits for a run that is not here yet, and for ever for one that has ended.
+    pub(crate) async fn next_output(
+        &self,
+        key: RunKey,
+        offsets: [u64; 2],
+    ) -> std::io::Result<[Vec<u8>; 2]> {
+        let run = self.live.wait_for(&key).await;
+        let [stdout_offset, stderr_offset] = offsets;
+        loop {
+            let growth = run.logs.growth();
+            let logs = run.logs.clone();
+            let output = blocking(move || {
+                std::io::Result::Ok([
+                    logs.read(LogStream::Stdout, stdout_offset, FOLLOWED_BYTES_MAX)?,
+                    logs.read(LogStream::Stderr, stderr_offset, FOLLOWED_BYTES_MAX)?,
+                ])
+            })
+            .await?;
+            if output.iter().any(|bytes| !bytes.is_empty()) {
+                return Ok(output);
+            }
+            growth.await;
+        }
     }
 
     /// Lists or reads the files of a native run. Returns `None` unless it is running.
@@ -169,6 +207,8 @@ impl LiveRuns {
             logs: Logs::default(),
             usage: watch::Sender::default(),
             portal: Portal::default(),
+            stdin: StdinPipe::default(),
+            ended: CancellationToken::new(),
             ranks: OnceCell::new(),
             ticket: OnceLock::new(),
             tunnels: Arc::new(Semaphore::new(TUNNELS_MAX)),
@@ -176,6 +216,7 @@ impl LiveRuns {
             gate: gate.clone(),
         });
         self.runs().live.insert(key, Arc::clone(&run));
+        self.registered.notify_waiters();
         (
             Registration {
                 run,
@@ -190,8 +231,18 @@ impl LiveRuns {
         self.runs().live.get(key).cloned()
     }
 
+    async fn wait_for(&self, key: &RunKey) -> Arc<LiveRun> {
+        loop {
+            let registered = self.registered.notified();
+            if let Some(run) = self.get(key) {
+                return run;
+            }
+            registered.await;
+        }
+    }
+
     fn runs(&self) -> MutexGuard<'_, Runs> {
-        self.0.lock()
+        self.runs.lock()
     }
 }
 
@@ -227,6 +278,7 @@ impl Runs {
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
         self.run.portal.close();
+        self.run.ended.cancel();
         let mut runs = self.registry.runs();
         // A new run may have taken the key while this one was stopping.
         if runs

@@ -220,11 +220,12 @@ impl Executor {
             .transpose()?
             .unzip();
 
-        if job.connectivity.is_dialing() {
+        if job.connectivity.is_dialing() || options.streams_stdin {
             let job = DialingJob {
                 key: (inputs.requester, id),
                 run: Arc::clone(live),
                 connectivity: job.connectivity,
+                streams_stdin: options.streams_stdin,
             };
             self.dialing
                 .send(job)
@@ -243,6 +244,7 @@ impl Executor {
             job: job.clone(),
             part: id.part,
             stdin: inputs.path(&job.stdin.hash)?,
+            stdin_pipe: options.streams_stdin.then(|| live.stdin.clone()),
             trees: self.tree_source(inputs),
             environment: prefix.as_ref().map(|prefix| prefix.path().to_owned()),
             links,

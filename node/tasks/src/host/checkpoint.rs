@@ -26,14 +26,7 @@ impl Host {
         from: NodeId,
         id: RunId,
     ) -> Result<CheckpointOffer, Failure> {
-        let table = self.table.lock();
-        let run = table
-            .machine
-            .find(from, id)
-            .and_then(|run| table.runs.get(&run.serial).cloned());
-        drop(table);
-        let run = run.ok_or_else(|| Failure::unavailable("the host no longer has the run"))?;
-
+        let run = self.find_run(from, id)?;
         let checkpoints = run.checkpoints.borrow().clone();
         run.offered.lock().clone_from(&checkpoints.latest);
 

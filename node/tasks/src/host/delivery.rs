@@ -1,5 +1,7 @@
 //! Turns a finished run into its report, and that into a delivery.
 
+use std::fs::File;
+use std::io::Seek as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,17 +9,18 @@ use mesh30k_agents_core::Usage;
 use mesh30k_api::harness::Fault;
 use mesh30k_ledger::features::escrow::{ModelCalls, TaskReceipt, TaskReport};
 use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
-use mesh30k_tasks_core::order::Work;
+use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_tasks_core::run::KEEP_MS;
 use mesh30k_tasks_wire::{DeliveredOutput, Delivery, RunOrder};
 use mesh30k_types::failure::Failure;
-use mesh30k_types::output::{Exit, archive};
+use mesh30k_types::output::{Exit, OutputIndex, archive};
 
+use super::Host;
 use super::agent_keys::AgentKeys;
 use super::results::RunResult;
 use super::run::HostRun;
 use crate::executor::{Archive, Finished};
-use crate::services::Services;
+use crate::services::{Services, blocking};
 
 /// A requester may fetch an output for as long as this host keeps it.
 const TICKET_VALID: Duration = Duration::from_millis(KEEP_MS);
@@ -173,5 +176,31 @@ impl DeliveryBuilder {
                 )
             }
         }
+    }
+}
+
+impl Host {
+    /// Returns a run of the requester `from`.
+    pub(super) fn find_run(&self, from: NodeId, id: RunId) -> Result<Arc<HostRun>, Failure> {
+        let table = self.table.lock();
+        let found = table.machine.find(from, id);
+        let run = found.and_then(|run| table.runs.get(&run.serial).cloned());
+        run.ok_or_else(|| Failure::unavailable("the host no longer has the run"))
+    }
+
+    /// Returns where stdout and stderr start in a run's output blob, so that its requester need not
+    /// fetch the bytes that it has followed.
+    pub(crate) async fn log_offsets(&self, from: NodeId, id: RunId) -> Result<[u64; 2], Failure> {
+        let run = self.find_run(from, id)?;
+        let Some(Archive::Large(lease)) = run.result.get().map(|it| it.output.clone()) else {
+            return Err(Failure::unavailable("the run has no output blob"));
+        };
+        blocking(move || {
+            let mut archive = File::open(lease.path())?;
+            let index = OutputIndex::read(&mut archive)?;
+            let start = archive.stream_position()?;
+            Ok([start, start.saturating_add(index.stdout_bytes)])
+        })
+        .await
     }
 }

@@ -233,6 +233,7 @@ impl Host {
             gate: run.gate.clone(),
             is_withdrawable: run.payment.is_none(),
             resume: order.resume,
+            streams_stdin: order.streams_stdin,
             checkpoints: run.checkpoints.clone(),
         };
         let mut listed = self

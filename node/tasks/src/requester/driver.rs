@@ -76,7 +76,10 @@ pub(super) async fn drive(shared: SharedTask, mut admission: Admission, turn: Op
     shared.report_disagreement();
 
     // Paying may take long, so release the inputs first.
+    shared.prune_log_spools();
+    let stdin = shared.take_stdin().await;
     keep_files(&shared).await;
+    drop(stdin);
     admission.inputs.clear();
 
     driver_loop.pay_up().await;
@@ -215,6 +218,7 @@ impl<'a> DriverLoop<'a> {
             self.driver.dispatcher.on_wake(monotonic());
         }
         self.driver.on_tick();
+        self.shared.prune_log_spools();
         self.task.set_live_runs(self.driver.live_runs());
         if self.driver.is_working() {
             self.report_start(false);

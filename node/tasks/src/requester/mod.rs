@@ -21,6 +21,7 @@ mod memory;
 mod resume;
 mod revocation;
 mod shared_task;
+mod stdin;
 mod storage;
 mod submission;
 mod survey;

@@ -223,6 +223,12 @@ fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Resul
         )));
     }
 
+    if spec.options.streams_stdin && !kind.is_membership_closed() {
+        return Err(TaskError::Invalid(
+            "`streams_stdin` works only in a private mesh".to_owned(),
+        ));
+    }
+
     if matches!(spec.program, Program::Native(_)) {
         spec.options.verify = Some(Verify::Never);
         // Any stranger could accept a native job, read its inputs and forge its results.
@@ -377,6 +383,8 @@ pub(super) fn inputs_of(
     spec: &TaskSpec,
 ) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
     let mut files: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
+    // The orders of a streamed stdin name the empty blob.
+    files.extend(spec.options.streams_stdin.then(|| BlobRef::of(b"")));
     files.extend(spec.options.origin.as_ref().and_then(|origin| origin.files));
     if let Program::Native(program) = &spec.program {
         files.extend(

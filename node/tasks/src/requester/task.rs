@@ -321,6 +321,13 @@ impl Task {
             ));
         }
 
+        if task.record().lacks_stdin() {
+            return conflict(
+                "the task ended before its piped stdin did, so this node lacks the rest; run the \
+                 command again",
+            );
+        }
+
         // From here on, `submission` is the task as it will run.
         let known_revision = task.record().latest_revision();
         let mut submission = task.submission();

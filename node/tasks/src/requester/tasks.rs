@@ -324,6 +324,9 @@ impl Tasks {
             StoredTask::create(&services.store, &services.tokens, &dir, submission)
         });
         let task = Task::new(&self.context, stored.await?);
+        if task.submission().spec.options.streams_stdin {
+            task.expect_stdin();
+        }
         self.lock().insert(task.0.task.id(), task.clone());
         *task.0.task.dependencies.lock() = dependencies;
         task.enqueue(admission).await;

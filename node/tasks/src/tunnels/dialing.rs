@@ -1,5 +1,5 @@
 //! Carries the connections that a job opens: to its submitter's gateway, and to the other ranks of
-//! its task.
+//! its task. It also starts to feed a streamed stdin.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -34,7 +34,16 @@ impl JobTunnels {
             .run_until_cancelled(jobs.recv())
             .await
         {
-            spawn("job-dials", Box::pin(Arc::clone(self).serve_job(job)));
+            if job.streams_stdin {
+                let tunnels = Arc::clone(self);
+                let fed = job.clone();
+                let feed = Box::pin(async move { tunnels.feed(&fed).await });
+                let ended = job.run.ended.clone();
+                spawn("job-stdin", ended.run_until_cancelled_owned(feed));
+            }
+            if job.connectivity.is_dialing() {
+                spawn("job-dials", Box::pin(Arc::clone(self).serve_job(job)));
+            }
         }
     }
 

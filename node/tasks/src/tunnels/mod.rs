@@ -1,24 +1,28 @@
 //! The tunnels of native jobs: forwarded ports, shells, calls to workers, connections between
-//! ranks, and calls to the gateway.
+//! ranks, calls to the gateway, live output, and a streamed stdin.
 //!
 //! ```text
 //! client --API--> submitter's node ==Submitter==> host --portal--> a port or a shell in the sandbox
 //! job --portal--> host ==Gateway==> submitter's node --> the gateway
 //! rank --portal--> host ==Rank==> another host --portal--> a port of another rank
+//! client --API--> submitter's node ==Output==> host --> the job's log files
+//! job --pipe--> host ==Stdin==> submitter's node --> the spool of the task's stdin
 //! ```
 //!
 //! Each connection has one [mesh tunnel](mesh30k_membership::tunnel), or a loopback tunnel if both
-//! ends are on one node. It carries [`Frame`](mesh30k_types::connectivity::Frame)s, which only its
+//! ends are on one node. It carries [`Frame`]s, which only its
 //! two ends read.
 //!
 //! # Who may connect
 //! The mesh authenticates the opener. A host finds a run by its requester, so no other member can
-//! name it. A rank's host accepts only the hosts that the requester has listed. The gateway accepts
-//! only the host of a run in progress.
+//! name it. A rank's host accepts only the hosts that the requester has listed. The gateway and stdin
+//! accept only the host of a run in progress.
 
 mod dialing;
 pub mod frames;
+mod output;
 mod shell;
+mod stdin;
 mod worker;
 
 use std::io;
@@ -34,13 +38,14 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_runtime::{access, lanes};
 use mesh30k_sandbox::Pool;
 use mesh30k_tasks_core::order::RunId;
-use mesh30k_types::connectivity::Target;
+use mesh30k_tasks_wire::RunKey;
+use mesh30k_types::connectivity::{FRAME_DATA_BYTES_MAX, Frame, Target};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, duplex};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, mpsc};
 
-use crate::executor::LiveRun;
+use crate::executor::{Executor, LiveRun};
 use crate::requester::{Task, Tasks};
 use crate::services::Services;
 
@@ -84,6 +89,10 @@ pub enum Destination {
     },
     /// The opener hosts the run.
     Gateway { run: RunId },
+    /// The opener is the run's requester, and has this many bytes of its stdout and stderr.
+    Output { run: RunId, offsets: [u64; 2] },
+    /// The opener hosts the run, whose job has got this many bytes.
+    Stdin { run: RunId, offset: u64 },
 }
 
 impl Route for JobRoute {
@@ -129,6 +138,17 @@ enum Endpoint {
         task: Task,
         host: NodeId,
         run: RunId,
+    },
+    Output {
+        executor: Arc<Executor>,
+        key: RunKey,
+        offsets: [u64; 2],
+    },
+    Stdin {
+        task: Task,
+        host: NodeId,
+        run: RunId,
+        offset: u64,
     },
 }
 
@@ -349,6 +369,22 @@ impl JobTunnels {
                     run.portal.connect_from(from, id.part, port).await?,
                 ))
             }
+            Destination::Output { run, offsets } => Ok(Endpoint::Output {
+                executor: Arc::clone(executor),
+                key: (opener, run),
+                offsets,
+            }),
+            Destination::Stdin { run, offset } => {
+                let task = self.tasks.get(run.task);
+                let task = task.filter(|task| task.may_read_stdin(opener, run));
+                Ok(Endpoint::Stdin {
+                    task: task
+                        .ok_or_else(|| Failure::forbidden("this run has no streamed stdin"))?,
+                    host: opener,
+                    run,
+                    offset,
+                })
+            }
             Destination::Gateway { run } => {
                 let task = self
                     .tasks
@@ -416,6 +452,28 @@ impl Endpoint {
                     .guard(|| true, worker::serve(socket, tunnel, &run, &pool))
                     .await
             }
+            Self::Output {
+                executor,
+                key,
+                offsets,
+            } => {
+                lease
+                    .guard(|| true, output::serve(&executor, key, offsets, tunnel))
+                    .await
+            }
+            Self::Stdin {
+                task,
+                host,
+                run,
+                offset,
+            } => {
+                lease
+                    .guard(
+                        || task.may_read_stdin(host, run),
+                        stdin::serve(&task, offset, tunnel),
+                    )
+                    .await
+            }
             Self::Rank(socket) => {
                 lease
                     .guard(|| true, frames::carry_socket(socket, tunnel, || {}))
@@ -436,6 +494,18 @@ impl Endpoint {
             }
         }
     }
+}
+
+/// Writes any number of bytes, as frames of one kind.
+async fn write_in_frames(
+    tunnel: &mut (impl AsyncWrite + Unpin),
+    kind: fn(Vec<u8>) -> Frame,
+    bytes: &[u8],
+) -> io::Result<()> {
+    for piece in bytes.chunks(FRAME_DATA_BYTES_MAX) {
+        frames::write(tunnel, &kind(piece.to_vec())).await?;
+    }
+    Ok(())
 }
 
 /// Counts a submitter's tunnel against the run's limit, and as a use of the job.

@@ -114,6 +114,8 @@ requests! {
         /// Asks for how many milliseconds the programs of native jobs have not changed. There is no
         /// number if jobs can read other files than the system's.
         ProgramAge(ProgramAgeRequest) -> Refusable<Option<u64>>, within DISK_TIME;
+        /// Asks at which bytes of a run's output archive its stdout and its stderr start.
+        LogOffsets(LogOffsetsRequest) -> Refusable<[u64; 2]>, within DISK_TIME;
     }
 }
 
@@ -164,6 +166,10 @@ pub struct LogRequest {
     pub stream: LogStream,
     pub offset: u64,
 }
+
+/// See [`TaskCall::LogOffsets`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct LogOffsetsRequest(pub RunId);
 
 /// See [`TaskCall::LogTails`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -301,6 +307,8 @@ pub struct RunOrder {
     pub is_held: bool,
     /// True if the host may stop the run for more important work.
     pub may_restart: bool,
+    /// True if a native job gets its stdin through a tunnel from the requester.
+    pub streams_stdin: bool,
 }
 
 impl RunOrder {

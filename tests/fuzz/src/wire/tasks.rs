@@ -138,6 +138,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         edits: Vec::new(),
         is_held: false,
         may_restart: true,
+        streams_stdin: false,
         resume: None,
         chain: mesh30k_agents_core::CallChain {
             remaining_ms: Some(1_000),

@@ -17,6 +17,7 @@ mod ranks;
 mod real_programs;
 mod records;
 mod soak;
+mod streams;
 pub(crate) mod tunnels;
 pub(crate) mod via;
 

@@ -156,5 +156,6 @@ fn order(agent: &AttachedRow, ticket: &[u8]) -> RunOrder {
         reservation: None,
         is_held: false,
         may_restart: false,
+        streams_stdin: false,
     }
 }

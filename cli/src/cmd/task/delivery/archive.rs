@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use anyhow::Context as _;
-use mesh30k_api::tasks::PartRow;
+use mesh30k_api::tasks::{PartResult, PartRow};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
@@ -16,14 +16,41 @@ const RESUMES_MAX: usize = 3;
 /// Maximum number of unwanted bytes that are read to keep a connection open.
 const DRAINED_BYTES_MAX: u64 = 1 << 20;
 
+/// The bytes of an archive, of which a reader may already have some.
+pub(crate) trait ArchiveBytes: Read + Sized {
+    fn skip(&mut self, bytes: u64) -> io::Result<()> {
+        copy_exact(self, bytes, &mut io::sink())
+    }
+
+    /// Skips `bytes` bytes, and returns their hash.
+    fn hash_next(&mut self, bytes: u64) -> io::Result<Hash> {
+        read_and_hash(self, bytes)
+    }
+}
+
+impl ArchiveBytes for &[u8] {}
+
+impl ArchiveBytes for tempfile::SpooledTempFile {}
+
+/// Which archive is being read.
+enum Identity {
+    /// A free result is the one that its row names.
+    Known(Hash),
+    /// A paid result may have been replaced since its row was read, so all of it is hashed.
+    Hashed(Box<blake3::Hasher>),
+}
+
 /// A stream of an output archive. If the connection breaks, the stream continues at the same byte.
 pub(crate) struct Archive<'a> {
     client: &'a ApiClient,
     task: Hash,
     part: u32,
     body: Box<dyn Read + 'a>,
+    /// The position of `body` in the archive.
     offset: u64,
-    hasher: blake3::Hasher,
+    /// The bytes that the next read must skip first.
+    skipped_bytes: u64,
+    identity: Identity,
 }
 
 impl<'a> Archive<'a> {
@@ -49,7 +76,11 @@ impl<'a> Archive<'a> {
             part,
             body,
             offset: 0,
-            hasher: blake3::Hasher::new(),
+            skipped_bytes: 0,
+            identity: match free_result(row) {
+                Some(result) => Identity::Known(result.output.hash),
+                None => Identity::Hashed(Box::default()),
+            },
         })
     }
 
@@ -64,27 +95,43 @@ impl<'a> Archive<'a> {
         copy_exact(self, bytes, writer)
     }
 
-    /// Reads the rest, and returns the hash of the whole archive.
+    /// Returns the hash of the whole archive.
     pub(crate) fn finish(mut self) -> io::Result<Hash> {
-        io::copy(&mut self, &mut io::sink())?;
-        Ok(Hash(self.hasher.finalize().into()))
+        if let Identity::Hashed(_) = self.identity {
+            io::copy(&mut self, &mut io::sink())?;
+        }
+        let hash = match &self.identity {
+            Identity::Known(hash) => *hash,
+            Identity::Hashed(hasher) => Hash(hasher.finalize().into()),
+        };
+        self.close().map(|()| hash)
     }
 
     /// Reads the rest if it is small. Only a response that was read to its end leaves the
     /// connection open.
     pub(crate) fn close(self) -> io::Result<()> {
+        if self.skipped_bytes > DRAINED_BYTES_MAX {
+            return Ok(());
+        }
         io::copy(&mut self.take(DRAINED_BYTES_MAX), &mut io::sink()).map(drop)
     }
 
+    /// Asks for the archive again, from `offset`.
     fn resume(&mut self) -> io::Result<()> {
         let client = self.client;
-        let body =
-            retrying(|| client.peek_output(&self.task, self.part)).map_err(io::Error::other)?;
-        let mut body =
-            body.ok_or_else(|| io::Error::other("the node no longer returns the result"))?;
-        copy_exact(&mut body, self.offset, &mut io::sink()).map_err(io::Error::other)?;
-        self.body = body;
+        let hash = match self.identity {
+            Identity::Known(hash) => Some(hash),
+            Identity::Hashed(_) => None,
+        };
+        let body = retrying(|| client.peek_output_from(&self.task, self.part, self.offset, hash));
+        self.body = body
+            .map_err(io::Error::other)?
+            .ok_or_else(|| io::Error::other("the node no longer returns the result"))?;
         Ok(())
+    }
+
+    fn can_jump(&self, bytes: u64) -> bool {
+        bytes > DRAINED_BYTES_MAX && matches!(self.identity, Identity::Known(_))
     }
 }
 
@@ -92,6 +139,14 @@ impl<'a> Archive<'a> {
 /// side.
 impl Read for Archive<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let skipped_bytes = std::mem::take(&mut self.skipped_bytes);
+        if self.can_jump(skipped_bytes) {
+            self.offset = self.offset.saturating_add(skipped_bytes);
+            self.resume()?;
+        } else if skipped_bytes > 0 {
+            copy_exact(self, skipped_bytes, &mut io::sink())?;
+        }
+
         let mut result = self.body.read(buffer);
         for _ in 0..RESUMES_MAX {
             if result.is_err() {
@@ -101,9 +156,38 @@ impl Read for Archive<'_> {
         }
         let count = result.map_err(io::Error::other)?;
         self.offset += count as u64;
-        self.hasher.update(&buffer[..count]);
+        if let Identity::Hashed(hasher) = &mut self.identity {
+            hasher.update(&buffer[..count]);
+        }
         Ok(count)
     }
+}
+
+/// Large ranges are not downloaded.
+impl ArchiveBytes for Archive<'_> {
+    fn skip(&mut self, bytes: u64) -> io::Result<()> {
+        self.skipped_bytes = self.skipped_bytes.saturating_add(bytes);
+        Ok(())
+    }
+
+    fn hash_next(&mut self, bytes: u64) -> io::Result<Hash> {
+        if !self.can_jump(bytes) {
+            return read_and_hash(self, bytes);
+        }
+        let offset = self.offset.saturating_add(self.skipped_bytes);
+        self.skip(bytes)?;
+        retrying(|| {
+            self.client
+                .hash_output(&self.task, self.part, offset, bytes)
+        })
+        .map_err(io::Error::other)
+    }
+}
+
+fn read_and_hash(reader: &mut impl Read, bytes: u64) -> io::Result<Hash> {
+    let mut hasher = blake3::Hasher::new();
+    copy_exact(reader, bytes, &mut hasher)?;
+    Ok(Hash(hasher.finalize().into()))
 }
 
 /// Returns whether the node no longer has the requested result.
@@ -114,16 +198,20 @@ pub(crate) fn is_gone(error: &ClientError) -> bool {
 /// Returns an archive that came with its row, or that of a part that wrote nothing. This saves a
 /// request. A paid result may have been replaced since `row` was read, so it is always fetched.
 fn known_archive(row: &PartRow) -> Option<Vec<u8>> {
-    let result = row.result.as_ref().filter(|result| {
-        result
-            .run
-            .is_none_or(|run| run.cost_uftns.is_zero() && run.payment.is_none())
-    })?;
+    let result = free_result(row)?;
     let bytes = match &row.archive {
         Some(archive) => archive.clone().into_bytes().ok()?,
         None => output::archive(result.exit.clone(), b"", b""),
     };
     (BlobRef::of(&bytes) == result.output).then_some(bytes)
+}
+
+fn free_result(row: &PartRow) -> Option<&PartResult> {
+    row.result.as_ref().filter(|result| {
+        result
+            .run
+            .is_none_or(|run| run.cost_uftns.is_zero() && run.payment.is_none())
+    })
 }
 
 /// Copies exactly `bytes` bytes.

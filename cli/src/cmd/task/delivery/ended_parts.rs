@@ -10,7 +10,7 @@ use mesh30k_client::{ApiClient, ClientError};
 
 use crate::cmd::task::reconnect::retrying;
 
-/// Duration of one long poll, and so the delay of live output.
+/// Duration of one long poll, and so the delay of live output that is polled.
 const WAIT: Duration = Duration::from_millis(250);
 /// While many parts are left, the cursor pauses between pages, so that short parts share requests
 /// and syncs.
@@ -32,6 +32,11 @@ impl EndedParts {
             never_waits: true,
             ..Self::default()
         }
+    }
+
+    /// Stops or resumes the waiting, for a caller that at times waits for something else.
+    pub(super) const fn set_waiting(&mut self, waits: bool) {
+        self.never_waits = !waits;
     }
 
     /// Passes all parts to `visit` in pages, in the cursor's order and without waiting for any.

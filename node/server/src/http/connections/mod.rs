@@ -62,6 +62,8 @@ pub(crate) struct Limits {
     /// Replaces `stall` for blobs, task outputs and tunnels. They need a token, and often pass
     /// through a slow pipe.
     transfer_stall: Duration,
+    /// Replaces `stall` for the stdin of a running job, whose producer may be silent for long.
+    stdin_stall: Duration,
 }
 
 impl Limits {
@@ -74,6 +76,7 @@ impl Limits {
             idle: Duration::from_secs(60),
             stall: Duration::from_secs(60),
             transfer_stall: Duration::from_secs(3_600),
+            stdin_stall: Duration::from_hours(7 * 24),
         }
     }
 
@@ -87,16 +90,27 @@ impl Limits {
             idle: time_limit,
             stall: time_limit,
             transfer_stall: time_limit,
+            stdin_stall: time_limit,
         }
     }
 
     fn stall_of(&self, path: &str) -> Duration {
-        if path.contains("/v1/blobs") || path.ends_with("/output") || path.ends_with("/tunnel") {
+        let is_transfer = ["/output", "/live", "/tunnel"]
+            .iter()
+            .any(|suffix| path.ends_with(suffix));
+        if is_stdin(path) {
+            self.stdin_stall
+        } else if is_transfer || path.contains("/v1/blobs") {
             self.transfer_stall
         } else {
             self.stall
         }
     }
+}
+
+fn is_stdin(path: &str) -> bool {
+    let rest = path.strip_prefix("/v1/tasks/");
+    rest.is_some_and(|rest| rest.ends_with("/stdin"))
 }
 
 /// The two ends of a TCP connection. Each of its requests has this extension.
@@ -241,8 +255,16 @@ async fn serve_one(
         connection
             .has_unread_body
             .store(!request.body().is_end_stream(), Ordering::Relaxed);
-        let response =
-            app.call(request.map(|body| Coalesced::new(StallTimeout::new(body, &connection))));
+        // A job must get each line at once, and the receiver of its stdin collects nothing.
+        let is_urgent = is_stdin(request.uri().path());
+        let response = app.call(request.map(|body| {
+            let body = StallTimeout::new(body, &connection);
+            if is_urgent {
+                axum::body::Body::new(body)
+            } else {
+                axum::body::Body::new(Coalesced::new(body))
+            }
+        }));
         let connection = Arc::clone(&connection);
         async move {
             let mut response = response.await?;

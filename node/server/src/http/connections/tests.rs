@@ -54,6 +54,7 @@ impl Server {
             idle,
             stall,
             transfer_stall: NEVER,
+            stdin_stall: NEVER,
         };
         let stop = CancellationToken::new();
         let task = supervise::spawn(

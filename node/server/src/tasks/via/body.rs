@@ -60,18 +60,19 @@ impl Content {
         self,
         chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Body {
-        Body::new(Coalesced::new(Received {
+        Body::new(Received {
             chunks: chunks.boxed(),
             bytes_left: self.bytes,
-        }))
+        })
     }
 
     /// Returns the body that [`send`] writes to the other end of `reader`.
     pub(super) fn receive(self, reader: impl AsyncRead + Unpin + Send + 'static) -> Body {
-        self.body(stream::try_unfold(reader, |mut reader| async move {
+        let body = self.body(stream::try_unfold(reader, |mut reader| async move {
             let chunk = read_chunk(&mut reader).await?;
             io::Result::Ok(chunk.map(|chunk| (chunk, reader)))
-        }))
+        }));
+        Body::new(Coalesced::new(body))
     }
 }
 

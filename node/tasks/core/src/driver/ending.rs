@@ -111,7 +111,11 @@ impl<E: Effects> Driver<'_, E> {
             // Every part has its result, so the timeout stopped nothing. For example, the results
             // waited on their hosts while this node was offline.
             Cause::TimedOut(_) if self.effects.record().parts_left() == 0 => None,
-            Cause::TimedOut(failure) | Cause::Failed(failure) => Some(failure),
+            // The program never saw the end of its stdin, so its result does not depend on the rest.
+            Cause::StdinCut(_) if self.effects.record().parts_left() == 0 => None,
+            Cause::TimedOut(failure) | Cause::StdinCut(failure) | Cause::Failed(failure) => {
+                Some(failure)
+            }
         };
 
         match failure {
@@ -135,7 +139,10 @@ impl<E: Effects> Driver<'_, E> {
     fn cause_to_end(&self) -> Option<Cause> {
         let record = self.effects.record();
         if record.is_cancelling() {
-            return Some(Cause::Cancelled);
+            return Some(match record.stdin_failure() {
+                Some(failure) => Cause::StdinCut(failure.clone()),
+                None => Cause::Cancelled,
+            });
         }
 
         // The other ranks would wait for the failed one for ever.
@@ -186,6 +193,11 @@ pub fn losses_in_restart(submission: &Submission, record: &TaskRecord) -> Losses
     let options = &submission.spec.options;
     if !options.callers.is_empty() || options.at_most_once {
         losses.events.push(Event::Cancelling);
+    }
+    if record.lacks_stdin() {
+        losses.events.push(Event::StdinCut(Failure::incomplete(
+            "its stdin was cut off, because this node restarted; run the command again",
+        )));
     }
 
     // The node's own runs ended with its process. A gang without a start time gives up all runs,

@@ -121,6 +121,7 @@ enum Cause {
     Complete,
     Cancelled,
     TimedOut(Failure),
+    StdinCut(Failure),
     Failed(Failure),
 }
 

@@ -2,8 +2,10 @@
 
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::native::NativeJob;
 
 use crate::order::{AgentCall, Quote, RunId, Signed, Work};
 use crate::record::{FreeOrder, Submission};
@@ -90,6 +92,13 @@ impl Target {
         let part = submission.spec.parts.get(part as usize)?;
         Some(match &submission.spec.program {
             Program::Wasm(program) => Work::Job(program.job(part)),
+            // A run keeps its id, and the stream as its input, after that has been stored.
+            Program::Native(program) if submission.spec.options.streams_stdin => {
+                Work::Native(NativeJob {
+                    stdin: BlobRef::of(b""),
+                    ..program.job(part)
+                })
+            }
             Program::Native(program) => Work::Native(program.job(part)),
             Program::Agent(_) => {
                 let skill = submission.agents?.skill?;

@@ -61,6 +61,11 @@ impl Submission {
     pub fn amend(self: &mut Arc<Self>, event: &Event) {
         match event {
             Event::HostsExcluded(hosts) => Arc::make_mut(self).spec.options.exclude(hosts),
+            Event::StdinStored(stdin) => {
+                if let Some(part) = Arc::make_mut(self).spec.parts.first_mut() {
+                    part.stdin = *stdin;
+                }
+            }
             Event::LimitsChanged(resources) => {
                 if let Program::Native(program) = &mut Arc::make_mut(self).spec.program {
                     program.resources = *resources;
@@ -394,4 +399,9 @@ pub enum Event {
         archive: Hash,
         digest: Hash,
     },
+    /// A streamed stdin has ended, and this node has all of it on its disk.
+    StdinStored(BlobRef),
+    /// A streamed stdin has broken off. Like [`Self::Cancelling`], but the task fails unless its
+    /// part has a result.
+    StdinCut(Failure),
 }

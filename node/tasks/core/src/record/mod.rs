@@ -65,6 +65,7 @@ pub struct FalseReceipt {
 enum Cancellation {
     Requested,
     Revoked(Failure),
+    StdinCut(Failure),
 }
 
 /// Everything that the requester's node knows about a task.
@@ -110,6 +111,8 @@ pub struct TaskRecord {
     is_settled: bool,
     is_read: bool,
     is_retried_by_login: bool,
+    /// True until a streamed stdin is stored.
+    lacks_stdin: bool,
     max_cost: Uftns,
     /// An upper bound on what the jobs' model calls have cost. Each call has a bill of its own.
     model_calls_cost: Uftns,
@@ -169,6 +172,7 @@ impl TaskRecord {
             is_settled: false,
             is_read: false,
             is_retried_by_login: false,
+            lacks_stdin: spec.options.streams_stdin,
             max_cost: submission.max_cost,
             model_calls_cost: Uftns::ZERO,
             mandate: spec.options.mandate.clone(),
@@ -304,6 +308,11 @@ impl TaskRecord {
             Event::Settled => {
                 self.is_settled = true;
                 self.reason = None;
+            }
+            Event::StdinStored(_) => self.lacks_stdin = false,
+            Event::StdinCut(failure) => {
+                self.cancellation
+                    .get_or_insert(Cancellation::StdinCut(failure));
             }
             Event::Read => self.is_read = true,
             Event::RetriedByLogin => self.is_retried_by_login = true,
@@ -459,8 +468,21 @@ impl TaskRecord {
     pub const fn revocation(&self) -> Option<&Failure> {
         match &self.cancellation {
             Some(Cancellation::Revoked(reason)) => Some(reason),
-            Some(Cancellation::Requested) | None => None,
+            Some(Cancellation::Requested | Cancellation::StdinCut(_)) | None => None,
         }
+    }
+
+    /// Returns why the task's streamed stdin has broken off, if that ends the task.
+    pub const fn stdin_failure(&self) -> Option<&Failure> {
+        match &self.cancellation {
+            Some(Cancellation::StdinCut(failure)) => Some(failure),
+            Some(Cancellation::Requested | Cancellation::Revoked(_)) | None => None,
+        }
+    }
+
+    /// Returns whether the task's stdin is a stream that this node has not stored.
+    pub const fn lacks_stdin(&self) -> bool {
+        self.lacks_stdin
     }
 
     pub const fn is_settled(&self) -> bool {

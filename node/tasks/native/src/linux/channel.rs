@@ -37,6 +37,9 @@ pub(super) struct Wanted {
     pub(super) needs_portal: bool,
     /// Set if the submitter has used a tunnel since the supervisor last checked.
     pub(super) was_used: bool,
+    /// Set until the helper has reported new output.
+    pub(super) watches_logs: bool,
+    pub(super) has_stdin_ended: bool,
 }
 
 impl Channel {
@@ -87,6 +90,8 @@ impl Channel {
             Request::Files(query) => self.file_query = Some(query),
             Request::Portal => self.wanted.needs_portal = true,
             Request::Used => self.wanted.was_used = true,
+            Request::WatchLogs => self.wanted.watches_logs = true,
+            Request::EndStdin => self.wanted.has_stdin_ended = true,
             answer => return Ok(Some(answer)),
         }
         Ok(None)
@@ -117,6 +122,11 @@ impl Channel {
     pub(super) fn send_portal(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
         let sent = descriptors::send(&self.requests, &[socket]);
         self.send(&Reply::Portal(sent.map_err(Failure::from)))
+    }
+
+    pub(super) fn send_stdin(&self, pipe: BorrowedFd<'_>) -> io::Result<()> {
+        descriptors::send(&self.requests, &[pipe])?;
+        self.send(&Reply::Stdin)
     }
 
     /// Sends a reply. If the node is gone, the next [`Self::receive`] reports that.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, ErrorKind, Write as _};
-use std::os::fd::{AsFd as _, BorrowedFd};
+use std::io::{self, ErrorKind, PipeWriter, Write as _};
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::fchown;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -66,11 +67,27 @@ pub(super) struct Init {
     pub(super) commands: Commands,
 }
 
+const STDIN_PIPE_BYTES: usize = 256 << 10;
+
 /// A started program.
 pub(super) struct Program {
     /// Set if the program waits for its start time.
     pub(super) launcher: Option<UnixStream>,
+    /// Set if its stdin is a stream. The program cannot see end-of-file while this is open.
+    pub(super) stdin: Option<PipeWriter>,
     _cores: Option<Cores>,
+}
+
+/// Returns a pipe that a job can open again as `/dev/stdin`. `owner` is the job's user, if that
+/// differs from the node's.
+fn stdin_pipe(owner: Option<u32>) -> io::Result<(File, PipeWriter)> {
+    let (reader, writer) = io::pipe()?;
+    if owner.is_some() {
+        fchown(&reader, owner, owner)?;
+    }
+    // A smaller pipe only costs more context switches.
+    _ = rustix::pipe::fcntl_setpipe_size(&writer, STDIN_PIPE_BYTES);
+    Ok((OwnedFd::from(reader).into(), writer))
 }
 
 fn cannot_confine(launch: &Launch, cause: impl Display) -> Failure {
@@ -299,9 +316,12 @@ impl Init {
             self.affinity = Some(set);
         }
 
-        let stdin = match &launch.image {
+        let pipe = launch.streams_stdin.then(|| stdin_pipe(workspace.owner));
+        let (reader, writer) = pipe.transpose()?.unzip();
+        let stdin = match (&launch.image, reader) {
             // The unpacker is our own code, so it needs no copy of the blob.
-            Some(ImageUse::Unpack { layer, .. }) => File::open(&**layer)?,
+            (Some(ImageUse::Unpack { layer, .. }), _) => File::open(&**layer)?,
+            (_, Some(reader)) => reader,
             _ if launch.stdin.is_some() => File::open(workspace.dir.stdin())?,
             _ => File::open("/dev/null")?,
         };
@@ -314,6 +334,7 @@ impl Init {
         self.send(&Order::Spawn(command(launch, workspace, path)))?;
         Ok(Program {
             launcher: launcher.map(|(ours, _)| ours),
+            stdin: writer,
             _cores: cores,
         })
     }

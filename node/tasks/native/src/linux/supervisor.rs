@@ -2,7 +2,7 @@
 //! at a limit.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, PipeWriter};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
@@ -116,6 +116,7 @@ pub(super) fn supervise(
         placeholders,
         checkpointer,
         logs,
+        stdin: program.stdin.take(),
         hold,
         idle,
         state,
@@ -169,6 +170,8 @@ struct Supervisor<'a> {
     ranking: &'a Ranking,
     placeholders: &'a mut Watcher,
     logs: &'a mut [Log; 2],
+    /// Set until a streamed stdin has ended. It must outlive the program otherwise.
+    stdin: Option<PipeWriter>,
     /// Set until a held part starts.
     hold: Option<Hold>,
     idle: Option<IdleTimer>,
@@ -250,6 +253,8 @@ struct State {
     /// By how much RSS exceeded PSS when we last measured both.
     double_counted_bytes: u64,
     log_bytes: u64,
+    /// The size of the logs when the node was last told that they have grown.
+    reported_log_bytes: u64,
     /// The growth of its files on the disk that counts against its limit.
     files: Usage,
     memory_file_bytes: u64,
@@ -346,6 +351,9 @@ impl Supervisor<'_> {
             helper: rustix::process::getpid().as_raw_pid(),
             init: self.init.pid.as_raw_pid(),
         }))?;
+        if let Some(pipe) = &self.stdin {
+            self.channel.send_stdin(pipe.as_fd())?;
+        }
 
         loop {
             let has_report = self.wait(next_tick.saturating_sub(previous))?;
@@ -385,7 +393,11 @@ impl Supervisor<'_> {
             if self.advance_hold()? {
                 previous = sys::time(ClockId::Monotonic);
             }
+            if self.channel.wanted.has_stdin_ended {
+                self.stdin = None;
+            }
             self.store_logs()?;
+            self.report_logs()?;
 
             let mut limit = self
                 .exceeds_output(self.state.files)
@@ -708,6 +720,21 @@ impl Supervisor<'_> {
                 log.store_chunk(limit_bytes.saturating_sub(self.state.log_bytes))?;
         }
         Ok(self.state.log_bytes > before_bytes)
+    }
+
+    /// Tells a node that waits for new output about it.
+    fn report_logs(&mut self) -> io::Result<()> {
+        let bytes = self.logs.iter().map(|log| log.bytes).sum();
+        if !self.channel.wanted.watches_logs || bytes == self.state.reported_log_bytes {
+            return Ok(());
+        }
+
+        for log in self.logs.iter_mut() {
+            log.publish()?;
+        }
+        self.state.reported_log_bytes = bytes;
+        self.channel.wanted.watches_logs = false;
+        self.channel.send(&Reply::LogsGrew)
     }
 
     fn exceeds_output(&self, files: Usage) -> bool {

@@ -211,6 +211,7 @@ impl Host {
             gpus: Vec::new(),
             scratch_bytes: Some(256 << 20),
             output: self.write(&format!("opt/node/output-{number}"), b""),
+            stdin_pipe: None,
             logs: Logs::default(),
             usage: watch::Sender::default(),
             is_foreign: false,

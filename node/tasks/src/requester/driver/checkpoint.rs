@@ -10,7 +10,6 @@ use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 
-use super::outputs::adopt;
 use crate::requester::shared_task::SharedTask;
 use crate::services::blocking;
 
@@ -91,7 +90,7 @@ impl SharedTask {
         let stored = blocking(move || {
             let own = |lease: &BlobLease| match blobs.get(me, &lease.blob()) {
                 Some(own) => Ok(own),
-                None => adopt(&blobs, me, lease),
+                None => blobs.adopt(lease.clone()),
             };
             let _adopted = fetched.iter().map(own).collect::<Result<Vec<_>, _>>()?;
             let (_, leases) = blobs.tree(me, &checkpoint.tree)?;

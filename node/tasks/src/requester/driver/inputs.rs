@@ -123,6 +123,7 @@ impl SharedTask {
             reservation,
             is_held: options.together,
             may_restart: submission.spec.may_restart(),
+            streams_stdin: options.streams_stdin,
         };
         let origin = Origin {
             giving_way: order.giving_way(),

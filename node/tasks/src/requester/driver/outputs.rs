@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mesh30k_agents_core::OUTPUT_BYTES_MAX;
 use mesh30k_api::work::STDERR_BYTES_MAX;
-use mesh30k_blobs::{BlobError, BlobLease, Blobs};
+use mesh30k_blobs::{BlobError, BlobLease, Ticket};
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, NodeId, Uftns, plain_line};
@@ -55,7 +55,7 @@ impl SharedTask {
         }
 
         let output = self
-            .store(spec.host(), &source)
+            .store(spec, &source)
             .await
             .map_err(FetchError::Obstacle)?;
         let exit = match source {
@@ -207,7 +207,12 @@ impl SharedTask {
         AttemptError::Lie
     }
 
-    async fn store(&self, host: NodeId, output: &DeliveredOutput) -> Result<BlobLease, Failure> {
+    async fn store(
+        &self,
+        spec: &AttemptSpec,
+        output: &DeliveredOutput,
+    ) -> Result<BlobLease, Failure> {
+        let host = spec.host();
         let services = &self.context.services;
         let blobs = services.blobs.clone();
         let me = services.me();
@@ -226,8 +231,8 @@ impl SharedTask {
                 .keep_result(me, blob)
                 .ok_or(BlobError::Missing(blob.hash)),
             DeliveredOutput::Blob(blob, ticket) if ticket.owner == host => {
-                match blobs.fetch(ticket, *blob, &[host]).await {
-                    Ok(fetched) => blocking(move || adopt(&blobs, me, &fetched)).await,
+                match Box::pin(self.download(spec, ticket, *blob)).await {
+                    Ok(fetched) => blocking(move || blobs.adopt(fetched)).await,
                     Err(error) => Err(error),
                 }
             }
@@ -238,6 +243,25 @@ impl SharedTask {
 
         stored
             .map_err(|error| Failure::failed(format!("this node cannot store the output: {error}")))
+    }
+
+    /// Fetches an output from its host, except for the bytes that came as live output.
+    async fn download(
+        &self,
+        spec: &AttemptSpec,
+        ticket: &Ticket,
+        blob: BlobRef,
+    ) -> Result<BlobLease, BlobError> {
+        let blobs = &self.context.services.blobs;
+        let holders = [spec.host()];
+        let mut copies = self.take_log_spools(spec.host(), spec.id).await;
+        // The result matters more than the traffic.
+        if !copies.is_empty() && blobs.make_disk_room(blob.size).is_err() {
+            copies.clear();
+        }
+        blobs
+            .fetch_with_copies(ticket, blob, &holders, copies)
+            .await
     }
 
     /// Describes a stored output, and puts the end of its stderr into the timeline if it has failed.
@@ -265,16 +289,6 @@ impl SharedTask {
         let detail = format!("on {host}, the program {exit}{stderr}");
         self.task.note(spec.id.part, Stage::Failed, detail);
     }
-}
-
-/// Makes a blob that was fetched from a host this node's own.
-pub(super) fn adopt(
-    blobs: &Blobs,
-    me: NodeId,
-    fetched: &BlobLease,
-) -> Result<BlobLease, BlobError> {
-    let file = blobs.temp_link(fetched.path())?;
-    blobs.import(me, file.path())
 }
 
 fn read_exit(archive: &mut impl Read) -> Result<Exit, Failure> {

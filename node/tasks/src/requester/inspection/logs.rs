@@ -1,5 +1,5 @@
-//! The logs of a task's parts. A running part's log comes from its host, and a finished part's from
-//! its archive. For an attempt that was stopped, the host keeps only the tails.
+//! The logs of a task's parts. A running part's log comes from its spool or its host, and a finished
+//! part's from its archive. For an attempt that was stopped, the host keeps only the tails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -10,7 +10,7 @@ use futures::future::join_all;
 use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{LogChunk, LogSource, PartTails, StoppedLog, StoppedLogs, StreamTail};
 use mesh30k_blobs::BlobLease;
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_native::TAIL_BYTES_MAX;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::record::PlacedRun;
@@ -116,6 +116,53 @@ impl Task {
             has_ended,
             data: Content::new(bytes),
         })
+    }
+
+    /// Waits until the run whose output is shown for a part is another than `known`, and returns
+    /// it. That is `None` between two runs, and at once for a part that has ended.
+    pub(crate) async fn next_shown_run(
+        &self,
+        part: u32,
+        known: Option<(NodeId, RunId)>,
+    ) -> Option<(NodeId, RunId)> {
+        let changed = self.0.task.wait_for(|record| {
+            if record.state() != TaskState::Running || !record.waiting().contains(&part) {
+                return Some(None);
+            }
+            let shown = record.runs_of(part).last().map(|run| (run.on.host, run.id));
+            (shown != known).then_some(shown)
+        });
+        changed.await
+    }
+
+    /// Returns the hash of a range of a part's output archive. With it, a client can check the
+    /// live output that it has printed, without downloading that again.
+    ///
+    /// # Errors
+    /// Fails if the part has no result, or the range exceeds it.
+    pub async fn hash_output(&self, part: u32, offset: u64, bytes: u64) -> Result<Hash, TaskError> {
+        let row = self.part(part).ok_or_else(|| no_such_part(part))?;
+        if row.result.is_none() {
+            return Err(TaskError::Conflict(format!("part {part} has no result")));
+        }
+        let lease = self.peek_output(part).await?;
+        let size = lease.blob().size;
+        if offset.checked_add(bytes).is_none_or(|end| end > size) {
+            return Err(TaskError::Invalid(format!(
+                "the range exceeds the output, which has {size} bytes"
+            )));
+        }
+
+        let hashed = blocking(move || {
+            let mut archive = File::open(lease.path())?;
+            archive.seek(SeekFrom::Start(offset))?;
+            let mut hasher = blake3::Hasher::new();
+            hasher.update_reader(archive.take(bytes))?;
+            io::Result::Ok(Hash(hasher.finalize().into()))
+        });
+        hashed
+            .await
+            .map_err(|error| TaskError::Unavailable(format!("cannot read the output: {error}")))
     }
 
     /// Returns the ends of a part's streams: from its result, or else from the host of its latest
@@ -262,7 +309,8 @@ impl Task {
         }))
     }
 
-    async fn live_log(
+    /// Reads a piece of a run's stream. It does not wait for new output.
+    pub(crate) async fn live_log(
         &self,
         host: NodeId,
         run: RunId,
@@ -273,6 +321,11 @@ impl Task {
         if host == context.services.me() {
             return context.executor.log((host, run), stream, offset).await;
         }
+        let spooled = self.read_spooled((host, run), stream, offset, LOG_BYTES_MAX);
+        if let Some(bytes) = spooled.await {
+            return Ok(bytes);
+        }
+
         match context
             .call(
                 host,
@@ -284,7 +337,10 @@ impl Task {
             )
             .await
         {
-            Ok(bytes) if bytes.len() <= LOG_BYTES_MAX => Ok(bytes),
+            Ok(bytes) if bytes.len() <= LOG_BYTES_MAX => {
+                self.spool((host, run), stream, offset, &bytes).await;
+                Ok(bytes)
+            }
             Ok(_) => Err(too_long(host)),
             Err(error) => Err(error.into_failure(host)),
         }

@@ -63,9 +63,16 @@ impl Task {
     pub(crate) fn may_call_models(&self, host: NodeId, run: RunId) -> bool {
         self.submission().spec.program.connectivity().has_models
             && self.has_valid_submitter()
-            && self
-                .runs_in_progress(run.part)
-                .is_ok_and(|runs| runs.contains(&(host, run)))
+            && self.is_running_on(host, run)
+    }
+
+    pub(crate) fn may_read_stdin(&self, host: NodeId, run: RunId) -> bool {
+        self.submission().spec.options.streams_stdin && self.is_running_on(host, run)
+    }
+
+    fn is_running_on(&self, host: NodeId, run: RunId) -> bool {
+        self.runs_in_progress(run.part)
+            .is_ok_and(|runs| runs.contains(&(host, run)))
     }
 }
 

@@ -6,4 +6,5 @@ pub(super) mod journal;
 pub(super) mod queue_state;
 pub(super) mod retention;
 pub(super) mod secret_file;
+pub(super) mod spool;
 pub(super) mod stored_task;

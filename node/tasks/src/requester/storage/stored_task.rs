@@ -25,8 +25,10 @@ use tracing::debug;
 use super::journal::TaskJournal;
 use super::queue_state::QueueState;
 use super::secret_file::SecretFile;
+use super::spool::LogSpools;
 use crate::requester::dependencies::Dependency;
 use crate::requester::error::TaskError;
+use crate::requester::stdin::StdinStream;
 use crate::services::{blocking, now};
 
 /// Clients are told why a task is queued once it has waited for this long, so that an idle pool
@@ -45,6 +47,10 @@ pub(crate) struct StoredTask {
     pub(crate) dependencies: Mutex<Vec<Arc<Dependency>>>,
     /// This task as a dependency. It is alive while other tasks wait for this one.
     pub(crate) awaited: Mutex<Weak<Dependency>>,
+    /// The output of the running parts that clients have read. Lock it before the record.
+    pub(crate) log_spools: Mutex<LogSpools>,
+    /// A streamed stdin, from the submission until the task ends.
+    pub(crate) stdin: Mutex<Option<Arc<StdinStream>>>,
     /// The runs of the driver's attempts, as of its last tick.
     live_runs: Mutex<Arc<LiveRuns>>,
     record: Mutex<TaskRecord>,
@@ -123,6 +129,8 @@ impl StoredTask {
             retrying: tokio::sync::Mutex::default(),
             dependencies: Mutex::default(),
             awaited: Mutex::default(),
+            log_spools: Mutex::default(),
+            stdin: Mutex::default(),
             live_runs: Mutex::default(),
             reported_extra_ug: AtomicU64::new(record.bill().extra_carbon_ug),
             record: Mutex::new(record),
@@ -137,8 +145,8 @@ impl StoredTask {
         }
     }
 
-    /// Returns the submission with its amendments. It changes only while the task is not queued and
-    /// has no driver.
+    /// Returns the submission with its amendments. Apart from a streamed stdin, it changes only
+    /// while the task is not queued and has no driver.
     pub(crate) fn submission(&self) -> Arc<Submission> {
         Arc::clone(&self.submission.lock())
     }
@@ -491,6 +499,7 @@ fn log_decision(event: &Event) {
         Event::PaymentFailed { tab, failure } => {
             debug!(host = %tab.host, reason = %failure, "a payment has failed");
         }
+        Event::StdinCut(reason) => debug!(%reason, "ending a task whose stdin was cut off"),
         Event::Revoked { reason } => debug!(%reason, "cancelling a task whose right was withdrawn"),
         _ => {}
     }

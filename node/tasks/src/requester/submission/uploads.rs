@@ -88,6 +88,30 @@ struct InFlight<'a> {
     bytes: u64,
 }
 
+/// Applies a token's quota to an upload that its receiver stores itself. The owner has none.
+pub(crate) struct UploadMeter<'a>(Option<(InFlight<'a>, u64)>);
+
+impl UploadMeter<'_> {
+    pub(crate) fn grow_to(&mut self, size_bytes: u64) -> Result<(), QuotaExceeded> {
+        match &mut self.0 {
+            Some((in_flight, limit_bytes)) => in_flight.grow_to(size_bytes, *limit_bytes),
+            None => Ok(()),
+        }
+    }
+
+    /// Counts the stored blob as the token's upload.
+    pub(crate) async fn finish(self, blob: BlobRef) -> Result<(), UploadError> {
+        let Some((in_flight, _)) = self.0 else {
+            return Ok(());
+        };
+        let token = in_flight.token;
+        let uploads = in_flight.uploads.clone();
+        uploads.count(token, &BTreeSet::from([blob]));
+        drop(in_flight);
+        Ok(blocking(move || uploads.record((token, blob))).await?)
+    }
+}
+
 impl Uploads {
     /// Loads the proofs. Blocks.
     pub(crate) fn open(services: &Services) -> Self {
@@ -225,6 +249,19 @@ impl Uploads {
         self.count(token, &BTreeSet::from([blob]));
         drop(in_flight);
         Ok(blob)
+    }
+
+    pub(crate) fn meter(&self, caller: Caller) -> Result<UploadMeter<'_>, UploadError> {
+        if caller.has_owner_rights() {
+            return Ok(UploadMeter(None));
+        }
+        let token = uploader(caller);
+        let in_flight = InFlight {
+            uploads: self,
+            token,
+            bytes: 0,
+        };
+        Ok(UploadMeter(Some((in_flight, self.limit_bytes(token)?))))
     }
 
     /// Returns whether the token has uploaded a blob with this hash.
