@@ -1,5 +1,5 @@
-//! The transport stack: TCP or in-memory sockets, always with Noise encryption and Yamux
-//! multiplexing.
+//! The transport stack of main connections: TCP or in-memory sockets, always with Noise encryption
+//! and Yamux multiplexing.
 //!
 //! The submodules are the layers of this stack, the [`bulk`] connections beside it, and the check
 //! of reachability.

@@ -20,10 +20,10 @@ use crate::peers::remote::Remote;
 /// Write buffer high watermark. Above it, no new work is accepted. This backpressure bounds memory
 /// use.
 pub(crate) const HIGH_WATER_BYTES: usize = 64 << 10;
-/// Bounds on the size of one read. The buffer grows only as data arrives, so announcing a large
-/// frame cannot force a large allocation.
+/// Bounds on the size of one read. The buffer is written only as data arrives, so announcing a
+/// large frame occupies no more physical memory than this.
 const READ_BYTES_MIN: usize = 4 << 10;
-const READ_BYTES_MAX: usize = 16 << 10;
+const READ_BYTES_MAX: usize = 64 << 10;
 
 /// Frames above this size need a buffer reservation before their body is read.
 const SMALL_FRAME_BYTES: usize = 64 << 10;
@@ -184,8 +184,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 }));
             }
 
-            let want = self.decoder.missing().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
+            // A buffer that grew in steps would be copied at each. The last read of a frame may
+            // reach into the next one.
+            let missing = self.decoder.missing();
             let buffer = self.decoder.buffer_mut();
+            if missing > READ_BYTES_MIN {
+                buffer.reserve(missing.saturating_add(READ_BYTES_MIN));
+            }
+
+            let want = missing.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             let start = buffer.len();
             buffer.resize(start.saturating_add(want), 0);
             let space = buffer.get_mut(start..).unwrap_or_default();

@@ -8,6 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures_rustls::TlsConnector;
+use futures_rustls::client::TlsStream;
 use libp2p::core::muxing::StreamMuxerExt as _;
 use libp2p::core::upgrade::OutboundConnectionUpgrade as _;
 use libp2p::{noise, yamux};
@@ -15,6 +17,12 @@ use mesh30k_p2p::{
     Config, Control, Lane, MAX_STRIKES, Multiaddr, PeerClass, PeerClassifier, RequestError,
     TransportKind, Tunnel, port_of, tcp_address, through_any_relay,
 };
+use rustls::client::AlwaysResolvesClientRawPublicKeys;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{aws_lc_rs, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -25,6 +33,7 @@ use crate::support::{Node, TIMEOUT, config, connect, eventually, start};
 
 const FILES: Lane = Lane::new("files").bulk();
 const TUNNELS: Lane = Lane::new("tunnels").bulk();
+const ALPN: &str = "/mesh30k/bulk/2";
 
 /// Starts a node that echoes the requests on [`FILES`].
 async fn node(n: u8, change: impl FnOnce(&mut Config)) -> Node {
@@ -64,19 +73,86 @@ fn bulk_connections(node: &Node) -> u64 {
     counters.bulk_opened - counters.bulk_closed
 }
 
-fn noise_of(n: u8) -> noise::Config {
-    let noise = noise::Config::new(&config(n, TransportKind::Net).keypair).unwrap();
-    noise.with_prologue(b"/mesh30k/bulk/1".to_vec())
+/// Accepts any raw public key whose signature is valid for rustls's own verifier.
+#[derive(Debug)]
+struct AnyKey;
+
+impl ServerCertVerifier for AnyKey {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        unreachable!("the node offers only TLS 1.3")
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms;
+        verify_tls13_signature_with_raw_key(message, &key.as_ref().into(), signed, &algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+/// Returns a client with the key of node `n`. It signs and encodes the key with AWS-LC, so it shares
+/// no code for that with the node.
+fn tls_of(n: u8, protocols: &[&str]) -> TlsConnector {
+    const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    let secret = [PKCS8_PREFIX, &[n; 32]].concat();
+    let secret = aws_lc_rs::sign::any_eddsa_type(&secret.into()).unwrap();
+    let public = secret.public_key().unwrap().to_vec();
+    let identity = Arc::new(CertifiedKey::new(vec![public.into()], secret));
+
+    let mut client = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(AnyKey))
+        .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(identity)));
+    client.alpn_protocols = protocols.iter().map(|&name| name.into()).collect();
+    Arc::new(client).into()
+}
+
+fn any_name() -> ServerName<'static> {
+    "node".try_into().unwrap()
+}
+
+async fn socket_to(node: &Node) -> Compat<TcpStream> {
+    let address = ("127.0.0.1", port_of(&node.address).unwrap());
+    TcpStream::connect(address).await.unwrap().compat()
 }
 
 /// Opens a bulk connection with the key of node `n`. Returns `None` if it is not admitted.
-async fn dial_by_hand(n: u8, to: &Node) -> Option<noise::Output<Compat<TcpStream>>> {
-    let address = ("127.0.0.1", port_of(&to.address).unwrap());
-    let mut socket = TcpStream::connect(address).await.unwrap();
-    socket.write_u8(b'B').await.unwrap();
-
-    let handshake = noise_of(n).upgrade_outbound(socket.compat(), "");
-    let mut socket = handshake.await.unwrap().1.compat();
+async fn dial_by_hand(
+    n: u8,
+    protocols: &[&str],
+    to: &Node,
+) -> Option<TlsStream<Compat<TcpStream>>> {
+    let handshake = tls_of(n, protocols).connect(any_name(), socket_to(to).await);
+    let mut socket = handshake.await.ok()?.compat();
     socket.read_u8().await.ok()?;
     Some(socket.into_inner())
 }
@@ -203,7 +279,7 @@ async fn public_relay_allows_16_circuits_from_one_peer_and_16_to_one() {
 
         let mut circuits = Vec::new();
         for (source, destination) in pairs {
-            let socket = dial_by_hand(source, &relay).await.unwrap();
+            let socket = dial_by_hand(source, &[ALPN], &relay).await.unwrap();
             let upgrade = yamux::Config::default().upgrade_outbound(socket, "");
             let mut muxer = upgrade.await.unwrap();
             let protocol = format!("/mesh30k/bulk-hop/1/{}", peers[&destination].id());
@@ -228,7 +304,7 @@ async fn public_relay_allows_16_circuits_from_one_peer_and_16_to_one() {
 
         let mut open = 0;
         for circuit in circuits {
-            let handshake = noise_of(2).upgrade_outbound(circuit.into_inner(), "");
+            let handshake = tls_of(2, &[ALPN]).connect(any_name(), circuit.into_inner());
             open += usize::from(handshake.await.is_ok());
         }
         assert_eq!(open, LIMIT, "{pairs:?}");
@@ -289,8 +365,48 @@ async fn only_a_connected_peer_is_admitted_and_only_four_times() {
     for (n, expected) in [(STRANGER, 0), (CONNECTED, 4)] {
         let mut admitted = Vec::new();
         for _ in 0..6 {
-            admitted.extend(dial_by_hand(n, &victim).await);
+            admitted.extend(dial_by_hand(n, &[ALPN], &victim).await);
         }
         assert_eq!(admitted.len(), expected);
     }
+}
+
+#[tokio::test]
+async fn other_handshakes_are_refused_at_once_without_strikes() {
+    let mut listener = node(1, |it| it.timing.handshake = 10 * TIMEOUT).await;
+    let mut peer = node(2, |_| {}).await;
+    connect(&mut peer, &mut listener).await;
+
+    for _ in 0..MAX_STRIKES {
+        for protocols in [&[][..], &["h2"]] {
+            assert!(dial_by_hand(2, protocols, &listener).await.is_none());
+        }
+
+        let mut socket = socket_to(&listener).await;
+        socket.get_mut().write_u8(b'B').await.unwrap();
+        let noise = noise::Config::new(&config(2, TransportKind::Net).keypair).unwrap();
+        let noise = noise.with_prologue(b"/mesh30k/bulk/1".to_vec());
+        let handshake = timeout(TIMEOUT, noise.upgrade_outbound(socket, ""));
+        assert!(handshake.await.unwrap().is_err());
+    }
+
+    echo(&peer, &listener).await;
+    assert_eq!(bulk_connections(&listener), 1);
+}
+
+#[tokio::test]
+async fn one_write_to_the_socket_carries_several_records() {
+    const BYTES: usize = 16 << 20;
+    let mut a = node(1, |_| {}).await;
+    let mut b = node(2, |_| {}).await;
+    connect(&mut a, &mut b).await;
+    let [mut sender, mut receiver] = tunnel(&a.control, &b.control).await;
+
+    let sent: Vec<u8> = (0..251).collect::<Vec<u8>>().repeat(BYTES / 251);
+    let mut received = vec![0; sent.len()];
+    tokio::try_join!(sender.write_all(&sent), receiver.read_exact(&mut received)).unwrap();
+    assert!(received == sent);
+
+    let writes = a.control.counters().node.wire_writes;
+    assert!(writes < (BYTES / (32 << 10)) as u64, "{writes} writes");
 }

@@ -1,6 +1,6 @@
 //! One bulk connection: its handshake, its admission and its streams.
 //!
-//! After the Noise handshake, the listener sends one byte to confirm the admission, and Yamux
+//! After the TLS handshake, the listener sends one byte to confirm the admission, and Yamux
 //! starts. A stream starts with the name of its protocol, after one byte with the name's length.
 //! For a lane, one byte in return says whether the peer serves it.
 
@@ -12,19 +12,17 @@ use std::task::{Context, Poll};
 use futures::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use libp2p::StreamProtocol;
 use libp2p::core::muxing::{StreamMuxerBox, StreamMuxerExt as _, SubstreamBox};
-use libp2p::core::upgrade::{InboundConnectionUpgrade as _, OutboundConnectionUpgrade as _};
 use libp2p_stream::OpenStreamError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::multiplexer::{self, Mode};
 use super::{Bulk, BulkError, Main, relay};
 use crate::peers::activity::{Activity, InFlight};
 use crate::peers::remote::Remote;
 use crate::shares::Shares;
 use crate::transport::muxer::Muxer;
 
-/// Keeps an attacker on the path from turning a main connection into a bulk connection.
-pub(super) const PROLOGUE: &[u8] = b"/mesh30k/bulk/1";
 /// Limits on the number of bulk connections. A peer needs two on each path if both ends connect at
 /// once.
 pub(super) const SHARES: Shares = Shares {
@@ -96,15 +94,12 @@ impl Bulk {
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         carrier: Option<InFlight>,
     ) -> Result<(), BulkError> {
-        let (peer, mut socket) = self.noise.clone().upgrade_outbound(socket, "").await?;
-        if peer != main.peer {
-            return Err(BulkError::WrongPeer(peer));
-        }
+        let mut socket = self.tls.connect(main.peer, socket).await?;
         let slot = self.take_slot(main)?;
         read_byte(&mut socket).await?;
 
-        let muxer = self.yamux.clone().upgrade_outbound(socket, "").await?;
-        self.adopt(main, StreamMuxerBox::new(muxer), slot, carrier);
+        let muxer = multiplexer::start(socket, Mode::Client, self.streams_max);
+        self.adopt(main, muxer, slot, carrier);
         Ok(())
     }
 
@@ -115,13 +110,13 @@ impl Bulk {
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         carrier: Option<InFlight>,
     ) -> Result<(), BulkError> {
-        let (peer, mut socket) = self.noise.clone().upgrade_inbound(socket, "").await?;
+        let (peer, mut socket) = self.tls.accept(socket).await?;
         let main = self.main(peer, carrier.is_some())?;
         let slot = self.take_slot(&main)?;
         send(&mut socket, &[ACCEPTED]).await?;
 
-        let muxer = self.yamux.clone().upgrade_inbound(socket, "").await?;
-        self.adopt(&main, StreamMuxerBox::new(muxer), slot, carrier);
+        let muxer = multiplexer::start(socket, Mode::Server, self.streams_max);
+        self.adopt(&main, muxer, slot, carrier);
         Ok(())
     }
 

@@ -25,9 +25,14 @@ use crate::rate_limit::RateLimit;
 use crate::spawner::TaskKind;
 use crate::transport::resolver;
 
-/// The first byte that a dialler sends. A main connection starts with 19, the length of
-/// multistream-select's header.
-const PREFACE: u8 = b'B';
+/// The first bytes that a bulk connection may start with. A main connection starts with 19, the
+/// length of multistream-select's header.
+///
+/// 22 starts a TLS handshake. `B` starts the Noise handshake of a release with `/mesh30k/bulk/1`.
+/// TLS refuses that at once, whereas multistream-select would wait for more bytes.
+const FIRST_BYTES: [u8; 2] = [22, b'B'];
+/// The answer to [`Signal::Dial`].
+const CONNECTED: u8 = 1;
 /// Rate limit on one peer's [`Signal`]s, each of which makes this node dial.
 const SIGNALS: RateLimit = RateLimit {
     name: "bulk dial",
@@ -48,8 +53,8 @@ enum Signal {
 impl Signal {
     const fn protocol(self) -> StreamProtocol {
         match self {
-            Self::Dial => StreamProtocol::new("/mesh30k/bulk-dial/1"),
-            Self::Punch => StreamProtocol::new("/mesh30k/bulk-punch/1"),
+            Self::Dial => StreamProtocol::new("/mesh30k/bulk-dial/2"),
+            Self::Punch => StreamProtocol::new("/mesh30k/bulk-punch/2"),
         }
     }
 }
@@ -77,9 +82,10 @@ impl Bulk {
     /// Returns an inbound socket, unless it starts a bulk connection. The swarm runs this as a part
     /// of its own handshake, so its limits and its timeout apply.
     pub(crate) async fn divert(self: &Arc<Self>, socket: TcpStream) -> Result<TcpStream, NotMain> {
-        let mut first = [0];
-        socket.peek(&mut first).await.map_err(BulkError::Io)?;
-        if first != [PREFACE] {
+        let mut first = 0;
+        let peek = socket.peek(std::slice::from_mut(&mut first));
+        peek.await.map_err(BulkError::Io)?;
+        if !FIRST_BYTES.contains(&first) {
             return Ok(socket);
         }
         self.accept_socket(socket).await?;
@@ -152,16 +158,12 @@ impl Bulk {
         main: &Arc<Main>,
         socket: TcpStream,
     ) -> Result<(), BulkError> {
-        let mut socket = self.sockets.bulk(socket, Some(&main.address));
-        send(&mut socket, &[PREFACE]).await?;
+        let socket = self.sockets.bulk(socket, Some(&main.address));
         self.secure_outbound(main, socket, None).await
     }
 
     async fn accept_socket(self: &Arc<Self>, socket: TcpStream) -> Result<(), BulkError> {
-        let mut socket = self.sockets.bulk(socket, None);
-        if read_byte(&mut socket).await? != PREFACE {
-            return Err(BulkError::NotServed);
-        }
+        let socket = self.sockets.bulk(socket, None);
         self.secure_inbound(socket, None).await
     }
 
@@ -206,7 +208,7 @@ impl Bulk {
         match signal {
             Signal::Dial => {
                 self.dial_or_punch(&main).await?;
-                Ok(send(&mut stream, &[PREFACE]).await?)
+                Ok(send(&mut stream, &[CONNECTED]).await?)
             }
             Signal::Punch => {
                 timeout(self.timing.handshake, self.answer_punch(&main, stream)).await?

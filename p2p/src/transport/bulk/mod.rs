@@ -8,6 +8,9 @@
 //! |---|---|
 //! | `dial` | gets a socket on the path of the main connection: direct, hole-punched or relayed |
 //! | `connection` | the handshake, the admission, and the task that runs a connection |
+//! | `tls` | authenticates both ends, and encrypts |
+//! | `multiplexer` | runs Yamux, and chooses the size of its frames |
+//! | `batched` | buffers the socket |
 //! | `relay` | joins the bulk connections of two peers that cannot reach each other |
 //!
 //! # Invariants
@@ -18,9 +21,12 @@
 //! - A bulk connection opens on demand, and closes when it has had no stream for a while.
 //! - Without a bulk connection, streams use the main connection, and the node keeps trying.
 
+mod batched;
 mod connection;
 mod dial;
+mod multiplexer;
 mod relay;
+mod tls;
 
 use std::collections::HashMap;
 use std::io;
@@ -28,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libp2p::swarm::ConnectionId;
-use libp2p::{Multiaddr, PeerId, StreamProtocol, noise, yamux};
+use libp2p::{Multiaddr, PeerId, StreamProtocol};
 use libp2p_stream::{Control, OpenStreamError};
 use mesh30k_backoff::Backoff;
 use parking_lot::Mutex;
@@ -40,6 +46,7 @@ pub(crate) use self::connection::BulkStream;
 use self::connection::Connection;
 pub(crate) use self::dial::{NotMain, was_diverted};
 use self::relay::Relay;
+use self::tls::Tls;
 use super::sockets::Sockets;
 use crate::config::{Config, Timing};
 use crate::error::SpawnError;
@@ -69,13 +76,9 @@ pub(crate) enum BulkError {
     #[error(transparent)]
     Stream(#[from] OpenStreamError),
     #[error(transparent)]
-    Handshake(#[from] noise::Error),
-    #[error(transparent)]
     Limit(#[from] RateLimitError),
     #[error("the peer did not answer in time")]
     Timeout(#[from] tokio::time::error::Elapsed),
-    #[error("another peer answered: {0}")]
-    WrongPeer(PeerId),
     #[error("there is no suitable connection to {0}")]
     NoPath(PeerId),
     #[error("this node has no room for the peer")]
@@ -126,8 +129,8 @@ pub(crate) struct Bulk {
     pub(crate) on_circuits: Activity,
     pub(crate) relay: Relay,
     pub(crate) sockets: Sockets,
-    noise: noise::Config,
-    yamux: yamux::Config,
+    tls: Tls,
+    streams_max: usize,
     slots: Mutex<Pool>,
     rate_limits: RateLimits,
     classifier: PeerClassifier,
@@ -145,11 +148,6 @@ impl Bulk {
         directory: Arc<Directory>,
         shutdown: CancellationToken,
     ) -> Result<Arc<Self>, SpawnError> {
-        let noise =
-            noise::Config::new(&config.keypair).map_err(|e| SpawnError::Transport(e.into()))?;
-        let mut yamux = yamux::Config::default();
-        yamux.set_max_num_streams(config.streams_max());
-
         let bulk = Arc::new(Self {
             mains: Mutex::default(),
             acceptors: Mutex::default(),
@@ -157,8 +155,8 @@ impl Bulk {
             on_circuits: Activity::default(),
             relay: Relay::new(config),
             sockets,
-            noise: noise.with_prologue(connection::PROLOGUE.to_vec()),
-            yamux,
+            tls: Tls::new(&config.keypair).map_err(|e| SpawnError::Transport(e.into()))?,
+            streams_max: config.streams_max(),
             slots: Mutex::new(Pool::new(connection::SHARES)),
             rate_limits: RateLimits::default(),
             classifier: config.classifier.clone(),

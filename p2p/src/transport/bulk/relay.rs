@@ -30,7 +30,7 @@ const HANDSHAKES: RateLimit = RateLimit {
     per_minute: 240,
     at_once: 32,
 };
-/// The size of a Yamux frame. The streams' receive windows hold the data in flight.
+/// The size of a small Yamux frame. The streams' receive windows hold the data in flight.
 const COPY_BYTES: usize = 16 << 10;
 
 /// The relay's state.
