@@ -14,6 +14,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::num::NonZeroU16;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -233,7 +234,7 @@ impl Forwarder {
         let admitted = async {
             let mut tunnel = Arc::clone(&self).open(&socket, port).await?;
             let mut start = Vec::with_capacity(HEAD_BYTES_MAX);
-            match inspect(&mut socket, &mut start, &tunnel, entrance).await {
+            match inspect(&mut socket, &mut start, &mut tunnel, entrance).await {
                 Verdict::Carry => {
                     if !start.is_empty() {
                         frames::write(&mut tunnel, &Frame::Data(start)).await?;
@@ -295,20 +296,27 @@ impl Forwarder {
     }
 }
 
-/// Reads the client's first bytes into `start`, and decides whether to forward, redirect or refuse
-/// the connection.
+/// Reads the client's first bytes, and decides whether to forward, redirect or refuse the
+/// connection. `start` gets those that the job has not received.
+///
+/// A short token is sent at once, because it is no request. The client's further bytes are still
+/// judged, until the job answers.
 async fn inspect(
     socket: &mut TcpStream,
     start: &mut Vec<u8>,
-    tunnel: &TcpStream,
+    tunnel: &mut TcpStream,
     entrance: Entrance,
 ) -> Verdict {
+    let (mut from_job, mut to_job) = tunnel.split();
+    let sent_bytes = AtomicUsize::new(0);
+
     let job_speaks_first = async {
         // A failed or closed tunnel has sent no data.
-        let has_spoken = tunnel.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0);
+        let has_spoken = from_job.peek(&mut [0]).await.is_ok_and(|bytes| bytes > 0);
+        let is_answer = sent_bytes.load(Ordering::Relaxed) > 0;
         match entrance {
             // A browser would take these bytes for the answer to its next request.
-            Entrance::Shared { own } if has_spoken => {
+            Entrance::Shared { own } if has_spoken && !is_answer => {
                 tokio::time::sleep(GREETING_WAIT).await;
                 Verdict::Refuse(format!(
                     "on localhost, the client must speak first; connect to {own} instead"
@@ -322,6 +330,12 @@ async fn inspect(
         let mut head = socket.take(HEAD_BYTES_MAX as u64);
         // Ignore a read error. It means that the client has disconnected.
         drop(head.read_buf(start).await);
+        if browser::may_precede_verdict(start) {
+            // If the tunnel has failed, carrying the connection reports that.
+            drop(frames::write(&mut to_job, &Frame::Data(start.clone())).await);
+            sent_bytes.store(start.len(), Ordering::Relaxed);
+        }
+
         let deadline = Instant::now() + HEAD_WAIT;
         loop {
             if let Some(verdict) = browser::judge(start, entrance) {
@@ -340,11 +354,13 @@ async fn inspect(
         }
     };
 
-    tokio::select! {
+    let verdict = tokio::select! {
         biased;
         verdict = client_speaks => verdict,
         verdict = job_speaks_first => verdict,
-    }
+    };
+    start.drain(..sent_bytes.into_inner());
+    verdict
 }
 
 async fn redirect(socket: &mut TcpStream, url: &str) -> io::Result<()> {
@@ -377,19 +393,63 @@ fn check_user(client_uid: io::Result<Option<u32>>) -> Result<()> {
 mod tests {
     use super::*;
 
+    const SHARED: Entrance = Entrance::Shared {
+        own: SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 80),
+    };
+
+    async fn socket_pair() -> (TcpStream, TcpStream) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).await;
+        (near.unwrap(), listener.accept().await.unwrap().0)
+    }
+
+    /// Lets a client send `first`, and runs `then` with the client's and the job's ends. Returns the
+    /// verdict, and the bytes that are left to send.
+    async fn inspected(
+        first: &[u8],
+        entrance: Entrance,
+        then: impl AsyncFnOnce(&mut TcpStream, &mut TcpStream),
+    ) -> (Verdict, Vec<u8>) {
+        let (mut client, mut socket) = socket_pair().await;
+        let (mut tunnel, mut job) = socket_pair().await;
+        client.write_all(first).await.unwrap();
+
+        let mut start = Vec::with_capacity(HEAD_BYTES_MAX);
+        let (verdict, ()) = tokio::join!(
+            inspect(&mut socket, &mut start, &mut tunnel, entrance),
+            then(&mut client, &mut job)
+        );
+        (verdict, start)
+    }
+
     #[tokio::test]
     async fn client_that_waits_after_a_short_token_is_carried() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let mut client = TcpStream::connect(address).await.unwrap();
-        let (mut socket, _) = listener.accept().await.unwrap();
-        let silent_tunnel = TcpStream::connect(address).await.unwrap();
-        client.write_all(b"PING").await.unwrap();
+        for (token, held) in [(&b"PING"[..], &b""[..]), (b"GET", b"GET")] {
+            let outcome = inspected(token, Entrance::Own, async |_, _| {}).await;
+            assert_eq!(outcome, (Verdict::Carry, held.to_vec()));
+        }
+    }
 
-        let mut start = Vec::new();
-        let verdict = inspect(&mut socket, &mut start, &silent_tunnel, Entrance::Own).await;
-        assert_eq!(verdict, Verdict::Carry);
-        assert_eq!(start, b"PING");
+    #[tokio::test]
+    async fn job_can_answer_a_short_token_before_the_verdict() {
+        for entrance in [Entrance::Own, SHARED] {
+            let outcome = inspected(b"PING", entrance, async |_, job| {
+                let token = frames::read(job).await.unwrap();
+                assert_eq!(token, Frame::Data(b"PING".to_vec()));
+                job.write_all(b"PONG").await.unwrap();
+            });
+            assert_eq!(outcome.await, (Verdict::Carry, Vec::new()));
+        }
+    }
+
+    #[tokio::test]
+    async fn request_after_a_sent_token_is_still_judged() {
+        let outcome = inspected(b"PURGE", SHARED, async |client, job| {
+            frames::read(job).await.unwrap();
+            let rest = b" / HTTP/1.1\r\nHost: rebound.example\r\nOrigin: null\r\n\r\n";
+            client.write_all(rest).await.unwrap();
+        });
+        assert!(matches!(outcome.await, (Verdict::Refuse(_), _)));
     }
 
     #[test]

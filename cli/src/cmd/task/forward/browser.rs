@@ -7,6 +7,9 @@ use std::net::{IpAddr, SocketAddr};
 pub(super) const HEAD_BYTES_MAX: usize = 32 << 10;
 /// The longest first message of another protocol that may look like the method of a request.
 const TOKEN_BYTES_MAX: usize = 1 << 10;
+/// The methods of navigations, forms and preflight requests. A page can use any other method only
+/// at its own origin, or after a preflight request.
+const CROSS_ORIGIN_METHODS: [&[u8]; 4] = [b"GET ", b"HEAD ", b"POST ", b"OPTIONS "];
 
 /// One of the two kinds of address at which a port is forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,13 @@ pub(super) fn judge(start: &[u8], entrance: Entrance) -> Option<Verdict> {
 /// early in a request.
 pub(super) fn is_short_token(start: &[u8]) -> bool {
     start.len() <= TOKEN_BYTES_MAX && !start.contains(&b'/')
+}
+
+/// Returns whether the job may receive `start`, and answer it, while the client may still continue
+/// it to a request. A browser would load such an answer as a page.
+pub(super) fn may_precede_verdict(start: &[u8]) -> bool {
+    let mut methods = CROSS_ORIGIN_METHODS.iter();
+    is_short_token(start) && !methods.any(|method| method.starts_with(start))
 }
 
 fn judge_request(head: &str, entrance: Entrance) -> Verdict {
@@ -166,6 +176,16 @@ mod tests {
                 Some(Verdict::Refuse(_))
             ));
         }
+    }
+
+    #[test]
+    fn no_start_of_a_navigation_precedes_the_verdict() {
+        for request in ["GET / HTTP/1.1", "POST /form HTTP/1.1"] {
+            for length in 0..=request.len() {
+                assert!(!may_precede_verdict(&request.as_bytes()[..length]));
+            }
+        }
+        assert!(may_precede_verdict(b"1048576") && may_precede_verdict(b"PING"));
     }
 
     #[test]
