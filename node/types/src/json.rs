@@ -6,7 +6,7 @@
 
 use std::io::{Cursor, Write as _};
 
-use memchr::memchr2;
+use memchr::{memchr, memchr_iter, memchr2};
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Error, Result};
 
@@ -27,6 +27,23 @@ const ERROR_BYTES_MAX: usize = 2_000;
 struct Size {
     values: usize,
     parsed_bytes: usize,
+}
+
+impl Size {
+    /// Adds the values that start in `text`, which has no string.
+    fn add(&mut self, text: &[u8]) {
+        for (mark, bytes) in [
+            (b',', VALUE_BYTES),
+            (b'[', ARRAY_BYTES),
+            (b'{', OBJECT_BYTES),
+        ] {
+            let count = memchr_iter(mark, text).count();
+            self.values = self.values.saturating_add(count);
+            self.parsed_bytes = self
+                .parsed_bytes
+                .saturating_add(count.saturating_mul(bytes));
+        }
+    }
 }
 
 /// Returns an upper bound on the number of array items and object members in `json`.
@@ -82,32 +99,21 @@ pub fn error_text(error: &Error) -> String {
 fn measure(json: &[u8]) -> Result<Size> {
     let mut size = Size::default();
     let mut rest = json;
-    while let Some((byte, after)) = rest.split_first() {
-        if *byte == b'"' {
-            // The parser reports a string without an end.
-            let Some((string, after)) = split_string(rest) else {
-                break;
-            };
-            if is_reserved(string) && after.trim_ascii_start().starts_with(b":") {
-                return Err(Error::custom(format!(
-                    "the key `{RESERVED_KEY}` is reserved"
-                )));
-            }
-            rest = after;
-            continue;
-        }
+    loop {
+        let (between, quoted) = rest.split_at(memchr(b'"', rest).unwrap_or(rest.len()));
+        size.add(between);
 
-        rest = after;
-        let bytes = match byte {
-            b',' => VALUE_BYTES,
-            b'[' => ARRAY_BYTES,
-            b'{' => OBJECT_BYTES,
-            _ => continue,
+        // The parser reports a string without an end.
+        let Some((string, after)) = split_string(quoted) else {
+            return Ok(size);
         };
-        size.values = size.values.saturating_add(1);
-        size.parsed_bytes = size.parsed_bytes.saturating_add(bytes);
+        if is_reserved(string) && after.trim_ascii_start().starts_with(b":") {
+            return Err(Error::custom(format!(
+                "the key `{RESERVED_KEY}` is reserved"
+            )));
+        }
+        rest = after;
     }
-    Ok(size)
 }
 
 /// Splits `json` after the quoted string with which it starts.

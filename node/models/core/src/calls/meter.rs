@@ -1,8 +1,11 @@
 //! Token counting for model requests and answers.
 
+use std::fmt;
+
 use mesh30k_agents_core::{Endpoint, Usage};
 use mesh30k_types::json::parse_untrusted;
-use serde_json::Value;
+use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde_json::{Map, Value};
 
 use super::payload::text;
 use super::request::PROMPT_FIELDS;
@@ -226,7 +229,13 @@ impl Meter {
     }
 
     fn read_whole(&mut self, body: &[u8]) {
-        match parse_untrusted::<Value>(body) {
+        let parsed = if body.trim_ascii_start().starts_with(b"{") {
+            parse_untrusted(body).map(|WithoutVectors(fields)| Value::Object(fields))
+        } else {
+            parse_untrusted(body)
+        };
+
+        match parsed {
             // llama.cpp answers a request for several choices with a list.
             Ok(Value::Array(answers)) => {
                 self.has_separate_counts = true;
@@ -277,6 +286,36 @@ impl Meter {
         } else {
             payload.usage().or(partly_reported).or(self.reported)
         };
+    }
+}
+
+/// A whole answer without its `data`. That holds the embeddings, whose numbers cost no tokens and
+/// are slow to parse.
+#[derive(Default)]
+struct WithoutVectors(Map<String, Value>);
+
+impl<'de> Deserialize<'de> for WithoutVectors {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for WithoutVectors {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut fields: A) -> Result<Self, A::Error> {
+        while let Some(name) = fields.next_key::<String>()? {
+            if name == "data" {
+                fields.next_value::<IgnoredAny>()?;
+            } else {
+                self.0.insert(name, fields.next_value()?);
+            }
+        }
+        Ok(self)
     }
 }
 
@@ -593,6 +632,32 @@ mod tests {
             ),
             (20, 0)
         );
+    }
+
+    #[test]
+    fn embeddings_are_billed_as_if_their_vectors_were_parsed() {
+        let head = Head {
+            status: 200,
+            format: Format::Json,
+        };
+        let data =
+            r#""data":[{"embedding":[0.25,-1e-3],"text":"12345678","usage":{"prompt_tokens":7}}]"#;
+        let usage = r#""usage":{"prompt_tokens":31}"#;
+        for (answer, expected) in [
+            (format!(" {{{data},{usage}}}"), (31, 0)),
+            (format!("{{{usage},{data},{data}}}"), (31, 0)),
+            (format!(r#"{{{data},"content":"1234"}}"#), (20, 1)),
+        ] {
+            assert_eq!(billed(head, answer.as_bytes()), expected, "{answer}");
+
+            let mut parsed = Meter::new(head, 100, 20);
+            parsed.read(&Payload::parse(answer.as_bytes()));
+            let usage = parsed.finish(None);
+            assert_eq!((usage.prompt_tokens, usage.completion_tokens), expected);
+        }
+
+        let malformed = format!(r#"{{{usage},"data":[1,]}}"#);
+        assert_eq!(billed(head, malformed.as_bytes()), (20, 0));
     }
 
     #[test]

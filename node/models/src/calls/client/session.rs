@@ -54,6 +54,8 @@ const PATIENCE_MS: u64 = 30_000;
 /// The interval between two reads of an answer is this times the number of open answers. That
 /// limits the node to 2,500 reads per second, so under load the batches grow instead.
 const READ_INTERVAL: Duration = Duration::from_micros(400);
+/// After a batch of this size, the next read starts at once. A pause would not make its batch larger.
+const FULL_BATCH_BYTES: usize = 128 << 10;
 /// Until its first token, a call checks at this interval whether its server is waiting for memory
 /// while another server has room.
 const CROWDED_CHECK: Duration = Duration::from_secs(10);
@@ -681,7 +683,7 @@ impl Attempt<'_> {
             } else {
                 next_read
             };
-            if Instant::now() < next_read {
+            if batch.bytes.len() < FULL_BATCH_BYTES && Instant::now() < next_read {
                 sleep_until(next_read).await;
             }
         }
