@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use mesh30k_platform::disk::WriteBehind;
 use mesh30k_platform::files::{Access, AtomicFile};
 use mesh30k_terminal::{ByteStream, Escapes};
 use serde::Deserialize;
@@ -145,7 +146,7 @@ pub(crate) fn create_with<T>(
     }
 
     let atomic = AtomicFile::begin(path, access).with_context(writing)?;
-    let filled = write(&mut atomic.file())?;
+    let filled = write(&mut WriteBehind::new(atomic.file()))?;
     atomic.create().with_context(writing)?;
     Ok(filled)
 }

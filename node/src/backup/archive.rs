@@ -14,6 +14,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use mesh30k_home::keys::keystore::{Passphrase, SealedError, SealedReader, SealedWriter};
 use mesh30k_ledger::types::ChainId;
+use mesh30k_platform::disk::{WriteBehind, sync_files};
 use mesh30k_platform::files::confined::{ConfinedDir, Rules};
 use mesh30k_platform::files::if_present;
 use serde::{Deserialize, Serialize};
@@ -103,7 +104,7 @@ impl<W: Write> ArchiveWriter<W> {
     }
 
     fn push(&mut self, tag: u8, bytes: &[u8]) -> io::Result<()> {
-        self.sealed.push(&[[tag].as_slice(), bytes].concat())
+        self.sealed.push_joined(&[&[tag], bytes])
     }
 }
 
@@ -142,39 +143,38 @@ pub fn extract(reader: &mut SealedReader<impl Read>, dir: &Path) -> Result<()> {
         dir,
         Rules {
             allows_hidden: true,
-            is_durable: true,
+            is_durable: false,
         },
     )?
     .with_private_directories();
     let creating = |name: &[u8]| format!("creating {:?} in {}", path_of(name), dir.display());
 
-    let mut current: Option<File> = None;
+    let mut created = Vec::new();
+    let mut current: Option<WriteBehind<File>> = None;
     while let Some(record) = reader.next_record()? {
         match record.split_first() {
             Some((&CONTENT, bytes)) => current
                 .as_mut()
                 .ok_or(SealedError::Damaged)?
                 .write_all(bytes)?,
-            Some((&DIRECTORY, name)) => root
-                .create_directory(path_of(name))
-                .with_context(|| creating(name))?,
+            Some((&DIRECTORY, name)) => {
+                root.create_directory(path_of(name))
+                    .with_context(|| creating(name))?;
+                created.push(dir.join(path_of(name)));
+            }
             Some((&tag, name)) if tag == FILE || tag == EXECUTABLE => {
                 let mode = if tag == EXECUTABLE { 0o700 } else { 0o600 };
                 let file = root
                     .create_file(path_of(name), mode)
                     .with_context(|| creating(name))?;
-                if let Some(complete) = current.replace(file) {
-                    complete.sync_all()?;
-                }
+                current = Some(WriteBehind::new(file));
+                created.push(dir.join(path_of(name)));
             }
             _ => bail!(SealedError::Damaged),
         }
     }
 
-    if let Some(complete) = current {
-        complete.sync_all()?;
-    }
-    Ok(())
+    sync_files(dir, &created).with_context(|| format!("syncing {}", dir.display()))
 }
 
 fn path_of(name: &[u8]) -> &Path {

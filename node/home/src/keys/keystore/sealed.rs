@@ -7,8 +7,7 @@
 
 use std::io::{self, ErrorKind, Read, Write};
 
-use chacha20poly1305::aead::{Aead as _, KeyInit as _};
-use chacha20poly1305::{ChaCha20Poly1305, Nonce};
+use aws_lc_rs::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
 use super::kdf::Kdf;
@@ -23,6 +22,7 @@ const KDF: Kdf = Kdf {
     passes: 2,
     lanes: 1,
 };
+/// This includes the authentication tag.
 const RECORD_BYTES_MAX: u32 = 64 << 20;
 
 /// Why a sealed stream cannot be read.
@@ -45,8 +45,10 @@ pub enum SealedError {
 /// Writes a sealed stream. It is valid only after [`Self::finish`].
 pub struct SealedWriter<W> {
     out: W,
-    cipher: ChaCha20Poly1305,
+    cipher: LessSafeKey,
     records: u64,
+    /// Each record is encrypted in place here.
+    buffer: Vec<u8>,
 }
 
 impl<W: Write> SealedWriter<W> {
@@ -61,6 +63,7 @@ impl<W: Write> SealedWriter<W> {
             out,
             cipher: cipher(passphrase, &salt)?,
             records: 0,
+            buffer: Vec::new(),
         })
     }
 
@@ -69,10 +72,15 @@ impl<W: Write> SealedWriter<W> {
     /// # Errors
     /// The write fails, or the record exceeds 64 MiB.
     pub fn push(&mut self, record: &[u8]) -> io::Result<()> {
-        if record.is_empty() {
+        self.push_joined(&[record])
+    }
+
+    /// Like [`Self::push`], for the record that consists of `pieces`.
+    pub fn push_joined(&mut self, pieces: &[&[u8]]) -> io::Result<()> {
+        if pieces.iter().all(|piece| piece.is_empty()) {
             Ok(())
         } else {
-            self.seal(record)
+            self.seal(pieces)
         }
     }
 
@@ -82,33 +90,36 @@ impl<W: Write> SealedWriter<W> {
         self.out.flush()
     }
 
-    fn seal(&mut self, record: &[u8]) -> io::Result<()> {
+    fn seal(&mut self, pieces: &[&[u8]]) -> io::Result<()> {
+        let plain_bytes: usize = pieces.iter().map(|piece| piece.len()).sum();
         let too_large = || {
             io::Error::other(format!(
-                "a record has {} bytes, but the limit is {RECORD_BYTES_MAX}",
-                record.len()
+                "a record has {plain_bytes} bytes, but the limit is {RECORD_BYTES_MAX}"
             ))
         };
-
-        let sealed = self
-            .cipher
-            .encrypt(&nonce(self.records), record)
-            .map_err(|_| too_large())?;
-        let bytes = u32::try_from(sealed.len())
+        let bytes = u32::try_from(plain_bytes + CHACHA20_POLY1305.tag_len())
             .ok()
             .filter(|bytes| *bytes <= RECORD_BYTES_MAX)
             .ok_or_else(too_large)?;
 
+        self.buffer.clear();
+        for piece in pieces {
+            self.buffer.extend_from_slice(piece);
+        }
+        self.cipher
+            .seal_in_place_append_tag(nonce(self.records), Aad::empty(), &mut self.buffer)
+            .map_err(io::Error::other)?;
+
         self.records += 1;
         self.out.write_all(&bytes.to_le_bytes())?;
-        self.out.write_all(&sealed)
+        self.out.write_all(&self.buffer)
     }
 }
 
 /// Reads a sealed stream.
 pub struct SealedReader<R> {
     input: R,
-    cipher: ChaCha20Poly1305,
+    cipher: LessSafeKey,
     has_passphrase: bool,
     records: u64,
 }
@@ -158,18 +169,20 @@ impl<R: Read> SealedReader<R> {
             return Err(SealedError::Damaged);
         }
 
-        let mut sealed = vec![0_u8; bytes as usize];
-        fill(&mut self.input, &mut sealed)?;
+        let mut record = vec![0_u8; bytes as usize];
+        fill(&mut self.input, &mut record)?;
 
         let failure = if self.has_passphrase && self.records == 0 {
             SealedError::Passphrase
         } else {
             SealedError::Damaged
         };
-        let record = self
+        let plain_bytes = self
             .cipher
-            .decrypt(&nonce(self.records), sealed.as_slice())
-            .map_err(|_| failure)?;
+            .open_in_place(nonce(self.records), Aad::empty(), &mut record)
+            .map_err(|_| failure)?
+            .len();
+        record.truncate(plain_bytes);
         self.records += 1;
         Ok((!record.is_empty()).then_some(record))
     }
@@ -192,20 +205,21 @@ fn fill(input: &mut impl Read, buffer: &mut [u8]) -> Result<(), SealedError> {
         })
 }
 
-fn cipher(passphrase: Option<&Passphrase>, salt: &[u8; 32]) -> io::Result<ChaCha20Poly1305> {
+fn cipher(passphrase: Option<&Passphrase>, salt: &[u8; 32]) -> io::Result<LessSafeKey> {
     let key = match passphrase {
         Some(passphrase) => KDF
             .derive(passphrase.as_bytes(), salt)
             .map_err(io::Error::other)?,
         None => Zeroizing::new(*salt),
     };
-    Ok(ChaCha20Poly1305::new((&*key).into()))
+    let key = UnboundKey::new(&CHACHA20_POLY1305, &*key).map_err(io::Error::other)?;
+    Ok(LessSafeKey::new(key))
 }
 
 fn nonce(record: u64) -> Nonce {
     let mut bytes = [0_u8; 12];
     bytes[..8].copy_from_slice(&record.to_le_bytes());
-    Nonce::from(bytes)
+    Nonce::assume_unique_for_key(bytes)
 }
 
 #[cfg(test)]
@@ -243,6 +257,30 @@ mod tests {
                 "bit {bit}"
             );
         }
+    }
+
+    #[test]
+    fn another_implementation_of_the_cipher_gives_the_same_bytes() {
+        use chacha20poly1305::ChaCha20Poly1305;
+        use chacha20poly1305::aead::{Aead as _, KeyInit as _};
+
+        let long = vec![7; 100_001];
+        let mut written = Vec::new();
+        let mut writer = SealedWriter::new(&mut written, None).unwrap();
+        writer.push(&long).unwrap();
+        writer.push_joined(&[b"", b""]).unwrap();
+        writer.push_joined(&[b"a", b"bc"]).unwrap();
+        writer.finish().unwrap();
+
+        let mut expected = written[..MAGIC.len() + 33].to_vec();
+        let cipher = ChaCha20Poly1305::new_from_slice(&expected[MAGIC.len() + 1..]).unwrap();
+        for (number, record) in (0..).zip([&long[..], b"abc", b""]) {
+            let nonce = [number, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0_u8];
+            let sealed = cipher.encrypt(&nonce.into(), record).unwrap();
+            expected.extend((sealed.len() as u32).to_le_bytes());
+            expected.extend(sealed);
+        }
+        assert!(written == expected);
     }
 
     #[test]
