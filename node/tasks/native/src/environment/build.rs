@@ -7,6 +7,7 @@ use std::time::Duration;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 
+use super::bytecode;
 use super::cache::{self, PREFIX};
 use super::lock::{Changes, Lock, PipLock};
 use super::owner::Manager;
@@ -79,18 +80,8 @@ pub(super) async fn install(session: &Session, lock: &Lock) -> Result<(), Failur
         apply_changes(session, &prefix).await?;
     }
 
-    if let Some(PipLock { python, .. }) = &lock.pip {
-        // Jobs cannot write bytecode, so each part would compile its imports again. As in pip, a
-        // file that does not compile is not an error. `env` follows the untrusted path inside the
-        // confinement.
-        let interpreter = format!("{prefix}/bin/python");
-        let libraries = format!("{prefix}/lib/python{python}/site-packages");
-        session
-            .offline(
-                "/usr/bin/env".into(),
-                &[&interpreter, "-m", "compileall", "-qq", &libraries],
-            )
-            .await?;
+    if let Some(pip) = &lock.pip {
+        bytecode::compile_in_build(session, pip.python).await?;
     }
     Ok(())
 }

@@ -5,10 +5,11 @@
 //! the size in bytes, and its modification time is that of the last use. [`Caches`] keeps the
 //! writable caches of jobs in the same way.
 
+mod compilation;
 mod writable;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::disk::sync_files;
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
@@ -86,6 +88,8 @@ pub(super) struct Cache {
     quota_bytes: u64,
     state: Mutex<State>,
     builds: Semaphore,
+    /// One environment at a time is compiled in the background.
+    compilations: Semaphore,
     temporaries: AtomicU64,
 }
 
@@ -93,6 +97,8 @@ struct State {
     /// The least recently used comes first.
     ready: Vec<Entry>,
     pending: BTreeMap<Hash, watch::Sender<Outcome>>,
+    /// The ready entries whose compilation this process has started, or found unnecessary.
+    claimed: BTreeSet<Hash>,
 }
 
 struct Entry {
@@ -155,6 +161,7 @@ impl Cache {
         let mut state = State {
             ready: by_last_use.into_values().collect(),
             pending: BTreeMap::new(),
+            claimed: BTreeSet::new(),
         };
         for victim in state.victims(quota_bytes).into_iter().flatten() {
             fs::remove_file(marker_path(&dir, victim))?;
@@ -174,6 +181,7 @@ impl Cache {
             quota_bytes,
             state: Mutex::new(state),
             builds,
+            compilations: Semaphore::new(1),
             temporaries: AtomicU64::new(0),
         })
     }
@@ -367,6 +375,7 @@ impl Cache {
     /// lock.
     fn evict(&self, state: &mut State, key: Hash) -> io::Result<PathBuf> {
         state.ready.retain(|entry| entry.key != key);
+        state.claimed.remove(&key);
         fs::remove_file(marker_path(&self.dir, key))?;
         let path = self.temporary_path();
         fs::rename(self.entry_dir(key), &path)?;
@@ -418,6 +427,7 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
     let mut bytes = 0_u64;
     let mut linked_inodes = BTreeSet::new();
     let mut opened = Vec::new();
+    let mut unsynced = Vec::new();
     let mut unvisited = vec![prefix];
     while let Some(path) = unvisited.pop() {
         let metadata = path.symlink_metadata()?;
@@ -446,9 +456,10 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
                 unvisited.push(entry?.path());
             }
         }
-        File::open(&path)?.sync_all()?;
+        unsynced.push(path);
     }
 
+    sync_files(dir, &unsynced)?;
     for (path, permissions) in opened.into_iter().rev() {
         fs::set_permissions(path, permissions)?;
     }

@@ -23,6 +23,7 @@
 )]
 
 mod build;
+mod bytecode;
 mod cache;
 mod conda_file;
 mod glibc;
@@ -167,7 +168,18 @@ impl Environments {
         trees: TreeSource,
     ) -> Result<Prefix, Failure> {
         self.check(environment).await?;
+        let prefix = self.get_or_build(environment, lock, trees).await?;
+        self.start_compiling(environment.lock, lock, &prefix)
+            .await?;
+        Ok(prefix)
+    }
 
+    async fn get_or_build(
+        &self,
+        environment: &Environment,
+        lock: &Path,
+        trees: TreeSource,
+    ) -> Result<Prefix, Failure> {
         let key = environment.lock.hash;
         if let Some(lookup) = self.cache.get(key)
             && let Some(outcome) = lookup.wait().await

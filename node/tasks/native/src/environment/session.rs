@@ -9,7 +9,7 @@ use mesh30k_ledger::types::is_unprintable;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::Exit;
 
-use super::cache;
+use super::cache::{self, Prefix};
 use super::lock::PythonVersion;
 use super::owner::{Configuration, Manager, Owner, without_credentials};
 use crate::pool::WriteLease;
@@ -29,7 +29,7 @@ const TAIL_BYTES_MAX: usize = 2_000;
 pub(super) struct Session {
     runner: Runner,
     pub(super) owner: Arc<Owner>,
-    /// The tools' working directory, and the only one that they can write.
+    /// The tools' working directory. Only [`Self::extend`] lets one write elsewhere.
     pub(super) dir: PathBuf,
     lease: WriteLease,
     bytes_max: u64,
@@ -116,6 +116,19 @@ impl Session {
                 .run_tool(self.tool(program, args, Configuration::default())),
         )
         .await
+    }
+
+    /// Runs a program that may also write in a finished environment, without the network and the
+    /// owner's configuration. It cannot replace the environment's directory, which jobs can read.
+    pub(super) async fn extend(
+        self,
+        prefix: &Prefix,
+        program: PathBuf,
+        args: &[&str],
+    ) -> Result<ToolOutput, Failure> {
+        let mut tool = self.tool(program, args, Configuration::default());
+        tool.writable.push(prefix.path().to_owned());
+        Box::pin(self.runner.run_tool(tool)).await
     }
 
     /// Returns the path of a Python that no peer has chosen: the system's, or else conda-forge's,

@@ -31,6 +31,18 @@ case "$* $(cat explicit.txt 2>/dev/null)" in
     case "$(cat explicit.txt)" in *slow*) until [ -e prefix/go ]; do sleep 0.01; done;; esac;;
 esac
 "#;
+/// Installs a package with a large module and a broken one. The environment's interpreter and its
+/// `.pth` file would leave the file `ran`.
+const UV: &str = r#"#!/bin/sh
+[ "$1" = venv ] || exit 0
+site=prefix/lib/$(basename "$(realpath /usr/bin/python3)")/site-packages
+mkdir -p prefix/bin "$site/a"
+echo 'answer = 42' > "$site/a/__init__.py"
+echo 'def' > "$site/a/broken.py"
+mkdir "$site/a/large"; echo "text = '$(head -c 200000 /dev/zero | tr '\0' a)'" > "$site/a/large/text.py"
+echo "import os; os.mkdir('$PWD/prefix/ran')" > "$site/a.pth"
+printf '#!/bin/sh\nmkdir %s\n' "$PWD/prefix/ran" > prefix/bin/python; chmod +x prefix/bin/python
+"#;
 /// Room for two environments of the fake tool.
 const QUOTA_BYTES: u64 = 300 << 10;
 
@@ -149,6 +161,59 @@ async fn build_is_shared_and_survives_a_cancelled_part() {
     let (first, second) = tokio::join!(staying, host.prepare(Conda, &resolved));
     assert_eq!(read(&first.unwrap(), "id"), id);
     assert_eq!(read(&second.unwrap(), "id"), id);
+}
+
+/// Returns the environment of [`UV`] once its compilation has ended, and the names of its compiled
+/// modules.
+async fn compiled(host: &Host) -> (Prefix, Vec<String>) {
+    let tool = host.dir.path().join("uv");
+    fs::write(&tool, UV).unwrap();
+    fs::set_permissions(&tool, Permissions::from_mode(0o755)).unwrap();
+    let python = fs::canonicalize("/usr/bin/python3").unwrap();
+    let minor = python.extension().unwrap().display();
+    let wheel = format!(r#"{{"name":"a","version":"1","sha256":["{:064}"]}}"#, 0);
+    let lock =
+        format!(r#"{{"conda":[],"pip":{{"python":{{"minor":{minor}}},"wheels":[{wheel}]}}}}"#);
+    let resolved = Resolved {
+        platform: mesh30k_native::environment::platform(),
+        lock: lock.into_bytes(),
+    };
+
+    let prefix = host.prepare(Python, &resolved).await.unwrap();
+    let ended = async {
+        while !prefix.path().with_file_name("compiled").exists() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), ended)
+        .await
+        .unwrap();
+
+    let script = "find . -path '*/__pycache__/*' | sed 's|.*/||; s|\\.cpython-[0-9]*||' | sort";
+    let mut find = Command::new("sh");
+    let found = find
+        .args(["-c", script])
+        .current_dir(prefix.path())
+        .output();
+    let names = String::from_utf8(found.unwrap().stdout).unwrap();
+    (prefix, names.lines().map(str::to_owned).collect())
+}
+
+#[tokio::test]
+async fn bytecode_is_added_without_running_the_environment_and_counts_against_the_quota() {
+    let host = Host::fake_in(TempDir::new().unwrap(), 500 << 10);
+    let unused = host.build("a").await.unwrap().path().to_owned();
+    let (prefix, names) = compiled(&host).await;
+    assert_eq!(names, ["__init__.pyc", "text.pyc"]);
+    assert!(!prefix.path().join("ran").exists() && !unused.exists());
+
+    // An interrupted compilation is repeated after a restart, here with room for only one module.
+    let script = "rm ../compiled && find . -name '*.pyc' -delete";
+    let mut interrupt = Command::new("sh");
+    interrupt.args(["-c", script]).current_dir(prefix.path());
+    assert!(interrupt.status().unwrap().success());
+    let host = Host::fake_in(host.dir, 500 << 10);
+    assert_eq!(compiled(&host).await.1, ["__init__.pyc"]);
 }
 
 #[tokio::test]
@@ -332,7 +397,8 @@ async fn numpy_from_a_requirements_file() {
         Python,
         "numpy",
         None,
-        "ls ../lib/*/site-packages/numpy/__pycache__ && ./numpy-config --version",
+        "timeout 300 sh -c 'until [ -e ../../compiled ]; do sleep 1; done' \
+         && ls ../lib/*/site-packages/numpy/__pycache__ && ./numpy-config --version",
     )
     .await;
     assert_runs(Python, "", None, "./python -V").await;
