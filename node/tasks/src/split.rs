@@ -143,12 +143,19 @@ impl<R: BufRead> Splitter<R> {
     /// Fails if reading fails, the input does not have the format, or a record exceeds 16 MiB
     /// (FASTA: 1 GiB).
     pub fn next_part(&mut self) -> Result<Option<Vec<u8>>, SplitError> {
+        self.next_part_in(Vec::new())
+    }
+
+    /// Like [`Self::next_part`], but reuses the memory of `part`.
+    pub fn next_part_in(&mut self, mut part: Vec<u8>) -> Result<Option<Vec<u8>>, SplitError> {
         let is_first = self.header.is_none();
         if is_first {
             self.check_head()?;
             self.header = Some(self.read_header()?);
         }
-        let mut part = self.header.clone().unwrap_or_default();
+
+        part.clear();
+        part.extend_from_slice(self.header.as_deref().unwrap_or_default());
         let read = self
             .reader
             .by_ref()
