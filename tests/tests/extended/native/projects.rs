@@ -1,8 +1,7 @@
 //! A host keeps the files of a project between its runs.
 
-use std::fs::{self, File};
+use std::fs;
 
-use mesh30k_platform::files::version::has_reliable_change_times;
 use mesh30k_tests::member::Member;
 use mesh30k_tests::native::{joined, ok, started};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
@@ -46,7 +45,8 @@ fn project_runs_again_at_the_cost_of_its_edit() {
         &ana,
         "for n in $(seq 40); do seq $n >$n.txt; done; git init -q; git add .; sleep 0.02",
     );
-    let is_kept = has_reliable_change_times(&File::open(ben.dir()).unwrap());
+    let file_system = ok(&ben, "stat -f -c %T .");
+    let is_kept = ["ext2/ext3", "xfs", "btrfs", "f2fs"].contains(&file_system.as_str());
 
     // The first run of a small project may end before a coarse clock has passed its files.
     run(&ana);
