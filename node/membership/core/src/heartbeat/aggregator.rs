@@ -8,17 +8,13 @@ use mesh30k_types::time::MeshTimeUs;
 
 use super::pending::Pending;
 use super::{
-    BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_BATCH_BYTES, MAX_ENTRY_BATCHES,
+    BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_BATCH_BYTES, MAX_ENTRY_BATCHES, Pace,
     SignedHostBatch, VerifiedBatch,
 };
 
 /// Minimum interval between forwards. A cluster lead forwards batches immediately, up to ten times
 /// per second.
 pub const FORWARD_GAP_US: i64 = 100_000;
-/// A lead with more than `FEW_HOSTS` collects batches that report no change for this long. Their
-/// messages would otherwise be mostly headers.
-const UNCHANGED_GAP_US: i64 = 500_000;
-const FEW_HOSTS: usize = 32;
 /// Maximum interval between forwards. An empty message is sent as a keep-alive.
 pub const FORWARD_EVERY_US: i64 = 1_000_000;
 /// A host is suspected after three missed heartbeats.
@@ -67,12 +63,17 @@ pub struct HeartbeatAggregator {
     cleared: BTreeSet<NodeId>,
     forwarded: Option<MeshTimeUs>,
     foreign: u64,
+    pace: Pace,
 }
 
 impl HeartbeatAggregator {
     /// Creates an aggregator without hosts.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    pub const fn set_pace(&mut self, pace: Pace) {
+        self.pace = pace;
     }
 
     /// Sets the hosts assigned to this node. A new host has a grace period of three heartbeat
@@ -155,10 +156,12 @@ impl HeartbeatAggregator {
     }
 
     fn next_forward(&self) -> MeshTimeUs {
-        let gap_us = if self.pending.len() == 0 {
+        let can_wait = match self.pace {
+            Pace::Prompt => self.pending.len() == 0,
+            Pace::Sparing => self.pending.iter().all(is_unchanged),
+        };
+        let gap_us = if can_wait {
             FORWARD_EVERY_US
-        } else if self.hosts.len() > FEW_HOSTS && self.pending.iter().all(is_unchanged) {
-            UNCHANGED_GAP_US
         } else {
             FORWARD_GAP_US
         };

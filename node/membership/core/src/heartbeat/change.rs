@@ -1,6 +1,6 @@
 //! Change detection: which differences between two reports of an agent are sent, and how soon.
 
-use super::AgentReport;
+use super::{AgentReport, Pace};
 use crate::reliability::change_ppm;
 
 /// Relative change of an agent's delay (20 %) that triggers an early heartbeat.
@@ -20,8 +20,11 @@ fn differs_by(old_us: u64, new_us: u64, ppm: u32) -> bool {
 }
 
 /// Returns whether the host should send the new report without waiting for its next heartbeat.
-pub(super) fn is_jump(old: &AgentReport, new: &AgentReport) -> bool {
-    is_agent_jump(old, new) || is_delay_jump(old, new)
+pub(super) fn is_jump(old: &AgentReport, new: &AgentReport, pace: Pace) -> bool {
+    match pace {
+        Pace::Prompt => is_agent_jump(old, new) || is_delay_jump(old, new),
+        Pace::Sparing => is_agent_jump(old, new) || is_delay_news(old, new),
+    }
 }
 
 /// Returns whether the total delay, which includes the network's, has changed abruptly.
@@ -70,12 +73,18 @@ fn has_new_facts(old: &AgentReport, new: &AgentReport) -> bool {
 
 /// Returns whether a delta must carry the new report. Drift is not compared, because it only
 /// summarises the changes of the delays.
-pub(super) fn is_change(old: &AgentReport, new: &AgentReport) -> bool {
+pub(super) fn is_change(old: &AgentReport, new: &AgentReport, pace: Pace) -> bool {
+    match pace {
+        Pace::Prompt => is_agent_change(old, new) || is_delay_change(old, new),
+        Pace::Sparing => is_agent_change(old, new) || is_delay_news(old, new),
+    }
+}
+
+fn is_delay_change(old: &AgentReport, new: &AgentReport) -> bool {
     let a = &old.impedance;
     let b = &new.impedance;
 
-    is_agent_change(old, new)
-        || differs_by(a.delay_us(), b.delay_us(), NOISE_PPM)
+    differs_by(a.delay_us(), b.delay_us(), NOISE_PPM)
         || differs_by(a.one_way_p50_us, b.one_way_p50_us, NOISE_PPM)
         || differs_by(a.one_way_p95_us, b.one_way_p95_us, NOISE_PPM)
 }

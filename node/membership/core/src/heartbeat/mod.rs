@@ -43,6 +43,17 @@ pub use sender::{
 };
 pub use store::{BatchStore, CommittedBatch, MAX_HOSTS, MAX_LIVE_BATCHES, StoreError};
 
+/// How soon hosts and leads pass on heartbeats that have no news.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Pace {
+    #[default]
+    Prompt,
+    /// For a large private mesh, whose coordinator is somebody's own machine. The jitter of a
+    /// network delay waits for the host's next full batch, and a batch without a change waits for the
+    /// lead's next keep-alive.
+    Sparing,
+}
+
 /// Tolerance for polling jitter. An action is performed immediately if it is due within this time.
 /// Otherwise a poll that came 1 ms early would delay the action until the next poll, 500 ms later.
 const EARLY_US: i64 = 100_000;

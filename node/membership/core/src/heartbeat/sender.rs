@@ -7,7 +7,7 @@ use mesh30k_types::time::MeshTimeUs;
 use mesh30k_types::wire::Hlc;
 
 use super::change::{is_change, is_jump};
-use super::{AgentReport, BatchError, BatchKind, EARLY_US, HostBatch, MAX_REPORTS};
+use super::{AgentReport, BatchError, BatchKind, EARLY_US, HostBatch, MAX_REPORTS, Pace};
 use crate::token_bucket::TokenBucket;
 
 /// Regular heartbeat interval (5 s).
@@ -46,6 +46,7 @@ pub struct HeartbeatSender {
     jumped: bool,
     early: TokenBucket,
     last_sent: Option<MeshTimeUs>,
+    pace: Pace,
 }
 
 /// Returns whether a host may continue from a sequence number that another node reports.
@@ -76,7 +77,12 @@ impl HeartbeatSender {
             jumped: false,
             early: TokenBucket::new(EARLY_EVERY_US, EARLY_BURST),
             last_sent: None,
+            pace: Pace::Prompt,
         }
+    }
+
+    pub const fn set_pace(&mut self, pace: Pace) {
+        self.pace = pace;
     }
 
     /// Records the current status of one of the host's agents.
@@ -87,7 +93,7 @@ impl HeartbeatSender {
     pub fn observe(&mut self, report: AgentReport) -> Result<(), BatchError> {
         report.check()?;
         let last = self.last_reported(report.agent);
-        self.jumped |= last.is_none_or(|last| is_jump(last, &report));
+        self.jumped |= last.is_none_or(|last| is_jump(last, &report, self.pace));
         if self.current.len() >= MAX_REPORTS && !self.current.contains_key(&report.agent) {
             let count = self.current.len().saturating_add(1);
             let limit = MAX_REPORTS;
@@ -217,7 +223,7 @@ impl HeartbeatSender {
                 || self
                     .committed
                     .get(&report.agent)
-                    .is_none_or(|old| is_change(old, report))
+                    .is_none_or(|old| is_change(old, report, self.pace))
         });
         reports.copied().collect()
     }

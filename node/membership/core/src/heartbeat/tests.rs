@@ -259,18 +259,43 @@ fn slightly_early_poll_sends_keep_alive() {
 }
 
 #[test]
-fn only_unchanged_heartbeats_of_many_hosts_wait() {
-    let wait_us = |hosts: u64, reports| {
+fn sparing_host_reports_jitter_only_in_full_batches() {
+    // Returns the seconds at which a host reports its agent, whose delay alternates.
+    let reported_at = |pace, step_us: u64| {
+        let mut sender = HeartbeatSender::new(NodeId(1), 0);
+        sender.set_pace(pace);
+        let mut seconds = Vec::new();
+        for second in 0..70_u32 {
+            let mut report = AgentReport::unmeasured(AgentId(1));
+            report.impedance.one_way_p95_us = 2_000 + u64::from(second % 2) * step_us;
+            sender.observe(report).unwrap();
+            let now = T0.plus_us(i64::from(second) * 1_000_000);
+            if let Some(batch) = sender.poll(now, Hlc::default()) {
+                sender.on_committed(batch.sequence);
+                seconds.extend(batch.reports.first().map(|_| second));
+            }
+        }
+        seconds
+    };
+    assert_eq!(reported_at(Pace::Sparing, 5_000), [0, 65]);
+    assert_eq!(reported_at(Pace::Sparing, 25_000).len(), 70);
+    assert_eq!(reported_at(Pace::Prompt, 5_000).len(), 70);
+}
+
+#[test]
+fn sparing_lead_holds_only_unchanged_heartbeats() {
+    let wait_us = |pace, reports| {
         let mut aggregator = HeartbeatAggregator::new();
-        aggregator.set_hosts(&(1..=hosts).map(NodeId).collect(), T0);
+        aggregator.set_pace(pace);
+        aggregator.set_hosts(&BTreeSet::from([NodeId(1)]), T0);
         aggregator.poll(T0);
         let heartbeat = batch(1, 2, BatchKind::Delta { base: 1 }, T0, reports);
         aggregator.push(verified(heartbeat), T0);
         aggregator.next_update().unwrap().since_us(T0)
     };
-    assert_eq!(wait_us(64, Vec::new()), 500_000);
-    assert_eq!(wait_us(64, vec![report(10, 1)]), FORWARD_GAP_US);
-    assert_eq!(wait_us(8, Vec::new()), FORWARD_GAP_US);
+    assert_eq!(wait_us(Pace::Sparing, Vec::new()), FORWARD_EVERY_US);
+    assert_eq!(wait_us(Pace::Sparing, vec![report(10, 1)]), FORWARD_GAP_US);
+    assert_eq!(wait_us(Pace::Prompt, Vec::new()), FORWARD_GAP_US);
 }
 
 #[test]
