@@ -302,6 +302,18 @@ impl Blobs {
         if let Some(tree) = self.shared_tree(owner, root) {
             return Ok(tree);
         }
+        self.check_and_share_tree(owner, root)
+    }
+
+    /// Like [`Self::share_tree`], but checks the files even if that was done recently.
+    ///
+    /// # Errors
+    /// Fails like [`Self::tree`].
+    pub fn check_and_share_tree(
+        &self,
+        owner: NodeId,
+        root: &BlobRef,
+    ) -> Result<Arc<LeasedTree>, BlobError> {
         let lease = self.get(owner, root).ok_or(BlobError::Missing(root.hash))?;
         let files = self
             .store

@@ -443,7 +443,9 @@ fn lease_inputs_now(
     }
 
     for tree in trees {
-        leases.extend(blobs.tree(me, &tree).map_err(missing)?.1);
+        // The task's first run then need not check every file again.
+        let tree = blobs.check_and_share_tree(me, &tree).map_err(missing)?;
+        leases.extend(tree.leases().cloned());
     }
     Ok(leases.into_vec())
 }
