@@ -10,11 +10,12 @@ use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::fencing::{generation_of, raft_term_of};
+use mesh30k_membership_core::heartbeat::Pace;
 use mesh30k_membership_core::registry::{AgentRegistration, SectorView};
 use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::TimeUs;
 
-use crate::control::CoordinatorClaim;
+use crate::control::{CoordinatorClaim, MeshTransport};
 
 /// In a private mesh of up to this many members, the coordinator's traffic is small, so stable roles
 /// and frequent summaries are worth more than a saving.
@@ -28,6 +29,16 @@ const HOST_AWAY_AFTER_US: i64 = 24 * 3_600 * 1_000_000;
 /// Silence after which a voter counts as absent. It is shorter, because the sector needs its voters
 /// at all hours.
 const VOTER_AWAY_AFTER_US: i64 = 6 * 3_600 * 1_000_000;
+
+/// Returns the pace of heartbeats and summaries that suits this network.
+pub(crate) fn pace(transport: &MeshTransport) -> Pace {
+    let is_private = transport.control().is_membership_closed();
+    if is_private && transport.roster().load().nodes.len() > FEW_MEMBERS {
+        Pace::Sparing
+    } else {
+        Pace::Prompt
+    }
+}
 
 /// Maps each cluster of a sector to its hosts and their agent counts in that cluster.
 pub type ClusterHosts = BTreeMap<ClusterId, BTreeMap<NodeId, u32>>;

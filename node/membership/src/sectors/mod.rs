@@ -80,6 +80,7 @@ pub use coordinators::Coordinators;
 pub use fetch::Fetcher;
 pub use handle::SectorHandle;
 pub use leases::Leases;
+pub(crate) use members::pace;
 pub use members::{
     ClusterHosts, assigned_cluster, assigned_hosts, away, group_of, registrations, voters,
 };

@@ -11,6 +11,7 @@ use mesh30k_consensus::raft::{
 };
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::fencing::{FencingToken, generation_of, sector_term};
+use mesh30k_membership_core::heartbeat::Pace;
 use mesh30k_membership_core::lead::{
     ALIVE_EVERY_US, CoordinatorAction, SectorDelta, SectorEntry, summary_period_us,
 };
@@ -663,8 +664,7 @@ impl Voter {
                 }
 
                 let term = claim.coordinator.term;
-                if is_private
-                    && roster.nodes.len() > members::FEW_MEMBERS
+                if members::pace(self.sectors.transport()) == Pace::Sparing
                     && self
                         .summary_repeats
                         .skips(term, &summary, health.as_deref())

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::control::{ControlNotice, MeshTransport};
 use crate::mesh::reports::AgentReports;
-use crate::sectors::{SectorHandle, assigned_cluster};
+use crate::sectors::{SectorHandle, assigned_cluster, pace};
 
 /// Interval for sampling the agents. Large changes are sent immediately, and the rest every five
 /// seconds.
@@ -130,6 +130,8 @@ impl Host {
         let now = self.transport.now();
         let mut due = Vec::new();
         for (sector, heartbeat) in &mut self.heartbeats {
+            heartbeat.sender.set_pace(pace(&self.transport));
+
             let committed = self.sectors.registry().committed(*sector, self.me);
             if committed > heartbeat.committed && is_plausible_sequence(committed, now) {
                 heartbeat.committed = committed;

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::{ControlNotice, MeshTransport};
-use crate::sectors::{Coordinators, SectorHandle, assigned_hosts, sector_span};
+use crate::sectors::{Coordinators, SectorHandle, assigned_hosts, pace, sector_span};
 
 /// Interval for checking leases. After losing a lease, this node keeps relaying for at most this
 /// long.
@@ -140,6 +140,7 @@ impl HeartbeatRelays {
                     relay
                         .aggregator
                         .set_hosts(&assigned_hosts(&roster, *cluster), now);
+                    relay.aggregator.set_pace(pace(transport));
                     relay.roster = Arc::clone(&roster);
                 }
             }
