@@ -34,6 +34,8 @@ pub(super) struct Git {
     top: PathBuf,
     directories: BTreeMap<PathBuf, Patterns>,
     tracked: BTreeSet<PathBuf>,
+    /// The directories whose tracked files are known, if they are repositories.
+    searched: BTreeSet<PathBuf>,
 }
 
 /// What one directory adds to the rules.
@@ -53,15 +55,20 @@ impl Git {
             top: top.unwrap_or(project).to_owned(),
             directories: BTreeMap::new(),
             tracked: BTreeSet::new(),
+            searched: BTreeSet::new(),
         }
     }
 
     /// Returns whether git tracks `path`, or a file below it.
     pub(super) fn tracks(&mut self, path: &Path) -> bool {
-        if let Some(parent) = path.parent().filter(|parent| parent.starts_with(&self.top))
-            && !self.directories.contains_key(parent)
-        {
-            self.load(parent);
+        for dir in path.ancestors().skip(1) {
+            if self.searched.contains(dir) || !dir.starts_with(&self.top) {
+                break;
+            }
+            self.searched.insert(dir.to_owned());
+            if is_repository(dir) {
+                self.tracked.extend(tracked_files(dir).unwrap_or_default());
+            }
         }
         has_below(&self.tracked, path)
     }
@@ -117,7 +124,6 @@ impl Git {
         let mut paths = vec![dir.join(".gitignore")];
         let is_top = is_repository(dir);
         if is_top {
-            self.tracked.extend(tracked_files(dir).unwrap_or_default());
             let excluded = git_paths(dir, &["rev-parse", "--git-path", "info/exclude"], b'\n');
             paths.extend(excluded.unwrap_or_default());
             let configured = git_paths(dir, &["config", "--path", "core.excludesFile"], b'\n')
@@ -171,7 +177,9 @@ mod tests {
         shell.args(["-c", HOSTILE_REPOSITORY]).current_dir(&dir);
         assert!(shell.status().unwrap().success());
 
-        Git::new(dir.path()).tracks(&dir.path().join("in"));
+        let mut git = Git::new(dir.path());
+        git.tracks(&dir.path().join("in"));
+        git.ignores(&dir.path().join("in"), true);
         assert!(!dir.path().join("ran").exists());
     }
 }
