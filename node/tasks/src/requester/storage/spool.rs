@@ -93,7 +93,7 @@ impl Spool {
 
         let end = start.saturating_add(new.len() as u64);
         if end > self.bytes_max {
-            return Err(Failure::limit_reached(format!(
+            return Err(Failure::failed(format!(
                 "it has more than {} MiB, which is the limit of `blobs.quota_mib`",
                 self.bytes_max >> 20
             )));
