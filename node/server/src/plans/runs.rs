@@ -74,7 +74,7 @@ async fn output(
     Segment(id): Segment<String>,
     Params(StepParams { step }): Params<StepParams>,
 ) -> Result<StepOutput, ApiError> {
-    OutputResponse::open(find(&state, &id)?.output(step, 0).await?)
+    OutputResponse::open(find(&state, &id)?.output(step).await?, 0)
         .await
         .map(StepOutput)
 }

@@ -10,7 +10,7 @@ use mesh30k_api::work::STDERR_BYTES_MAX;
 use mesh30k_blobs::{BlobError, BlobLease, Ticket};
 use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, NodeId, Uftns, plain_line};
+use mesh30k_ledger::types::{Hash, Uftns, plain_line};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::archive_bytes_max;
