@@ -48,14 +48,15 @@ pub async fn call<T: Table, R: Request<T>>(
 }
 
 /// Like [`call`], with options.
-pub async fn call_with<T: Table, R: Request<T>>(
+pub fn call_with<T: Table, R: Request<T>>(
     control: &Control,
     peer: PeerId,
     request: R,
     options: CallOptions<'_>,
-) -> Result<R::Answer, RequestError> {
+) -> impl Future<Output = Result<R::Answer, RequestError>> {
+    // An `async fn` would add another copy of the arguments to every caller's future.
     let decode = |answer: Bytes| R::decode_answer(&answer).map_err(|error| error.to_string());
-    call_decoding(control, peer, request, options, decode).await
+    call_decoding(control, peer, request, options, decode)
 }
 
 /// Like [`call_with`], but `decode` reads the answer, and can keep a part of it without a copy. Its
