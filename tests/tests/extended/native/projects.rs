@@ -43,13 +43,11 @@ fn project_runs_again_at_the_cost_of_its_edit() {
     let ana = joined(&ben, "ana", "");
     ok(
         &ana,
-        "for n in $(seq 40); do seq $n >$n.txt; done; git init -q; git add .; sleep 0.02",
+        "for n in $(seq 500); do seq $n >$n.txt; done; git init -q; git add .; sleep 0.02",
     );
     let file_system = ok(&ben, "stat -f -c %T .");
     let is_kept = ["ext2/ext3", "xfs", "btrfs", "f2fs"].contains(&file_system.as_str());
 
-    // The first run of a small project may end before a coarse clock has passed its files.
-    run(&ana);
     let first = run(&ana);
     let received = received_bytes(&ben);
     ok(

@@ -18,11 +18,14 @@ use crate::host::{Host, add_mount, eventually, test_as_each_user};
 const SURVEY: &str = r#"
 import os, stat, zlib
 def time(ns): return 'new' if ns > int(os.environ['START']) else ns
+def xattrs(path):
+    try: return os.listxattr(path, follow_symlinks=False)
+    except OSError as error: return error.errno
 def visit(top, path):
     it = os.lstat(path)
     is_read = stat.S_ISREG(it.st_mode) and not path.endswith('unsent')
     print(path.removeprefix(top), oct(it.st_mode), it.st_nlink, it.st_uid, time(it.st_mtime_ns), time(it.st_atime_ns),
-          os.listxattr(path, follow_symlinks=False), stat.S_ISDIR(it.st_mode) or it.st_size,
+          xattrs(path), stat.S_ISDIR(it.st_mode) or it.st_size,
           is_read and zlib.crc32(open(path, 'rb').read()), stat.S_ISLNK(it.st_mode) and os.readlink(path))
     if stat.S_ISDIR(it.st_mode) and not path.endswith('unlisted'):
         for name in sorted(os.listdir(path)):
