@@ -325,6 +325,8 @@ mod tests {
             .with_client_cert_verifier(Arc::new(AnyPeer))
             .with_cert_resolver(Arc::new(resolver));
         server.alpn_protocols = vec![ALPN.to_vec()];
+        // The dialler of a test reads nothing after the handshake.
+        server.send_tls13_tickets = 0;
         change(&mut server);
         listener.acceptor = Arc::new(server).into();
         listener
