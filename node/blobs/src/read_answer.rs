@@ -7,7 +7,7 @@ use std::io;
 
 use borsh::BorshDeserialize as _;
 use bytes::Bytes;
-use mesh30k_ledger::codec;
+use mesh30k_ledger::codec::{self, CodecError};
 
 use crate::buffers::Buffers;
 
@@ -31,16 +31,19 @@ pub(crate) fn encode(
     })
 }
 
-/// Returns the fields of the answer's [`Data`](crate::wire::Data), or why it is malformed.
-pub(crate) fn decode(answer: Bytes) -> Result<Option<(u64, Option<Bytes>)>, String> {
+/// Returns the fields of the answer's [`Data`](crate::wire::Data).
+pub(crate) fn decode(answer: Bytes) -> Result<Option<(u64, Option<Bytes>)>, CodecError> {
+    let malformed = |reason| CodecError::Malformed {
+        at: 0,
+        bytes: answer.len(),
+        reason,
+    };
     let mut rest = &answer[..];
-    let header = Header::deserialize(&mut rest).map_err(|error| error.to_string())?;
+    let header = Header::deserialize(&mut rest).map_err(|error| malformed(error.to_string()))?;
     let declared_bytes = header.and_then(|(_, length)| length).unwrap_or(0);
     if rest.len() != declared_bytes as usize {
-        return Err(format!(
-            "the answer declares {declared_bytes} bytes, but has {}",
-            rest.len()
-        ));
+        let reason = format!("the range declares {declared_bytes} bytes");
+        return Err(malformed(reason));
     }
 
     let encoded = answer.slice(answer.len() - rest.len()..);

@@ -1,7 +1,6 @@
 //! Streaming uploads and downloads between a local client and its node, in constant memory.
 
 use std::fmt::Display;
-use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,7 +8,6 @@ use bytes::Bytes;
 use futures::future::try_join;
 use futures::{Stream, StreamExt as _, stream};
 use mesh30k_types::blob::BlobRef;
-use tokio::sync::mpsc;
 
 use super::Blobs;
 use crate::blocking::on_pool;
@@ -18,8 +16,6 @@ use crate::store::{BlobLease, Draft, Protection, Retention, Store, encoded_bytes
 
 /// Bytes read or written at a time.
 const CHUNK_BYTES: usize = 512 << 10;
-/// An upload starts to sync its file after this many more bytes.
-const SYNC_STEP_BYTES: u64 = 32 << 20;
 
 impl Blobs {
     /// Returns whether one of this node's blobs is absent, evictable or protected. Does not update
@@ -71,41 +67,13 @@ impl Blobs {
     /// Fails if the stream does, or as soon as the quota or the disk is full.
     pub async fn upload<E: Display>(
         &self,
-        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
-    ) -> Result<BlobRef, BlobError> {
-        // Most uploads are then pinned or used by a task, and both wait for the disk. So let the
-        // disk work while the upload still arrives.
-        let (sync, mut files) = mpsc::channel::<File>(1);
-        let syncing = async {
-            while let Some(file) = files.recv().await {
-                on_pool(move || Ok(file.sync_data()?)).await?;
-            }
-            Ok(())
-        };
-        let ((draft, last_chunk), ()) =
-            try_join(self.write_full_chunks(body, sync), syncing).await?;
-
-        let store = Arc::clone(&self.store);
-        on_pool(move || {
-            let draft = append(&store, draft, &last_chunk)?;
-            let lease = store.finish_draft(store.me, draft)?;
-            store.protect_upload(&lease);
-            Ok(lease.blob())
-        })
-        .await
-    }
-
-    /// Hashes and writes each full chunk of `body` while the next one arrives. Returns the draft, if
-    /// there was such a chunk, and the remaining bytes. Sends the file to `sync` now and then.
-    async fn write_full_chunks<E: Display>(
-        &self,
         mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
-        sync: mpsc::Sender<File>,
-    ) -> Result<(Option<Draft>, Vec<u8>), BlobError> {
+    ) -> Result<BlobRef, BlobError> {
         let mut draft = None;
-        let mut next_sync_bytes = SYNC_STEP_BYTES;
         let mut chunk = receive_chunk(&mut body, Vec::new()).await?;
         let mut spare = Vec::new();
+
+        // Hash and write each full chunk while the next one arrives.
         while chunk.len() >= CHUNK_BYTES {
             let store = Arc::clone(&self.store);
             let writing = on_pool(move || {
@@ -115,18 +83,19 @@ impl Blobs {
             });
             let ((grown, written), next) =
                 try_join(writing, receive_chunk(&mut body, spare)).await?;
+            draft = Some(grown);
             chunk = next;
             spare = written;
-
-            if grown.size() >= next_sync_bytes
-                && let Ok(slot) = sync.try_reserve()
-            {
-                slot.send(grown.file().try_clone()?);
-                next_sync_bytes = grown.size() + SYNC_STEP_BYTES;
-            }
-            draft = Some(grown);
         }
-        Ok((draft, chunk))
+
+        let store = Arc::clone(&self.store);
+        on_pool(move || {
+            let draft = append(&store, draft, &chunk)?;
+            let lease = store.finish_draft(store.me, draft)?;
+            store.protect_upload(&lease);
+            Ok(lease.blob())
+        })
+        .await
     }
 
     /// Like [`Self::upload`], for many small blobs.

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Write as _};
 
 use mesh30k_ledger::types::NodeId;
+use mesh30k_platform::disk::WriteBehind;
 
 use super::outboard::OutboardWriter;
 use super::{BlobLease, Store, TempFile};
@@ -12,7 +13,8 @@ use crate::error::BlobError;
 /// The start of a blob whose name is not known yet. Dropping it removes its files.
 pub(crate) struct Draft {
     temp: TempFile,
-    file: File,
+    /// Most new blobs are then pinned or used by a task, and both wait for the disk.
+    file: WriteBehind<File>,
     outboard: OutboardWriter,
 }
 
@@ -25,17 +27,13 @@ impl Draft {
     pub(crate) const fn size(&self) -> u64 {
         self.outboard.size()
     }
-
-    pub(crate) const fn file(&self) -> &File {
-        &self.file
-    }
 }
 
 impl Store {
     pub(crate) fn begin_draft(&self) -> io::Result<Draft> {
         let temp = self.temp_file();
         Ok(Draft {
-            file: File::create(temp.path())?,
+            file: WriteBehind::new(File::create(temp.path())?),
             temp,
             outboard: OutboardWriter::new(self.temp_file()),
         })

@@ -173,8 +173,8 @@ async fn streams_round_trip_and_never_deliver_all_of_a_damaged_blob() {
 async fn large_upload_is_stored_with_the_outboard_of_an_import() {
     let mut mesh = Mesh::new();
     let node = mesh.start(1).await;
-    // This is long enough to start a sync.
-    let bytes = Bytes::from(content(1, 33 * MIB + 1));
+    // The outboard of this size is written in more than one piece.
+    let bytes = Bytes::from(content(1, 17 * MIB + 1));
     let chunks = bytes
         .chunks(100_000)
         .map(|chunk| Ok::<_, Infallible>(bytes.slice_ref(chunk)));

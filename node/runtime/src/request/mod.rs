@@ -12,7 +12,7 @@ mod table;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::codec::{CodecError, encode};
 use mesh30k_p2p::{Control, Lane, PeerId, RequestError};
 use tracing::Instrument as _;
 
@@ -55,18 +55,17 @@ pub fn call_with<T: Table, R: Request<T>>(
     options: CallOptions<'_>,
 ) -> impl Future<Output = Result<R::Answer, RequestError>> {
     // An `async fn` would add another copy of the arguments to every caller's future.
-    let decode = |answer: Bytes| R::decode_answer(&answer).map_err(|error| error.to_string());
+    let decode = |answer: Bytes| R::decode_answer(&answer);
     call_decoding(control, peer, request, options, decode)
 }
 
-/// Like [`call_with`], but `decode` reads the answer, and can keep a part of it without a copy. Its
-/// error says why the answer is malformed.
+/// Like [`call_with`], but `decode` reads the answer, and can keep a part of it without a copy.
 pub async fn call_decoding<T: Table, R: Request<T>, A>(
     control: &Control,
     peer: PeerId,
     request: R,
     options: CallOptions<'_>,
-    decode: impl FnOnce(Bytes) -> Result<A, String>,
+    decode: impl FnOnce(Bytes) -> Result<A, CodecError>,
 ) -> Result<A, RequestError> {
     let lane = options.lane.unwrap_or(T::LANE);
     let service_time = options.service_time.unwrap_or(R::SERVICE_TIME);
@@ -90,6 +89,8 @@ pub async fn call_decoding<T: Table, R: Request<T>, A>(
         None => response,
     };
     decode(answer)
-        .map_err(|reason| RequestError::Malformed { reason })
+        .map_err(|error| RequestError::Malformed {
+            reason: error.to_string(),
+        })
         .inspect_err(log)
 }
