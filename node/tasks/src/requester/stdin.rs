@@ -27,7 +27,7 @@ use tokio::time::timeout;
 use super::error::TaskError;
 use super::shared_task::SharedTask;
 use super::storage::spool::Spool;
-use super::submission::uploads::UploadMeter;
+use super::submission::uploads::{UploadError, UploadMeter};
 use super::task::Task;
 use crate::services::blocking;
 
@@ -39,6 +39,7 @@ const WINDOW_BYTES: u64 = 16 << 20;
 const READ_BYTES_MAX: usize = 512 << 10;
 /// Maximum number of pieces of the request that share one write.
 const PIECES_MAX: usize = 64;
+const DISCONNECTED: &str = "the command that was sending it has ended, or lost its connection";
 
 /// The state of a streamed stdin.
 pub(crate) struct StdinStream {
@@ -75,21 +76,20 @@ impl StdinStream {
         &self,
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
         meter: &mut UploadMeter<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let mut batches = body.ready_chunks(PIECES_MAX);
         let mut read_bytes = self.read_bytes.subscribe();
         while let Some(pieces) = batches.next().await {
             let pieces: Result<Vec<_>, _> = pieces.into_iter().collect();
             let bytes = pieces
-                .map_err(|_| "the command that was sending it has ended, or lost its connection")?
+                .map_err(|_| Failure::incomplete(DISCONNECTED))?
                 .concat();
 
             let offset = self.spool.stored_bytes();
             meter
                 .grow_to(offset.saturating_add(bytes.len() as u64))
-                .map_err(|error| error.to_string())?;
-            let written = self.spool.write(offset, bytes.into()).await;
-            written.map_err(|failure| failure.detail)?;
+                .map_err(UploadError::Quota)?;
+            self.spool.write(offset, bytes.into()).await?;
             self.phase.send_modify(|_| {});
 
             // This cannot fail, because `self` holds the sender.
@@ -152,9 +152,9 @@ impl Task {
         };
 
         let mut stored = stream.stored.lock().await;
-        let cut = |cause: String| TaskError::Conflict(self.cut_stdin(&cause).detail);
+        let cut = |cause: Failure| TaskError::Conflict(self.cut_stdin(&cause.detail).detail);
         let meter = context.uploads.meter(self.submitter());
-        let mut meter = meter.map_err(|error| cut(error.to_string()))?;
+        let mut meter = meter.map_err(|error| cut(error.into()))?;
         let part_ended = task.wait_for(|record| {
             (record.ended().is_some() || record.waiting().is_empty()).then_some(())
         });
