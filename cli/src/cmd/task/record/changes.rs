@@ -147,12 +147,20 @@ impl<'a> Comparison<'a> {
             (is_omitted, file.order, file.content.size)
         });
 
+        // A patch is larger than its file. Once one has not fitted, files of that size are not read.
+        let mut unfit_bytes = u64::MAX;
         for (path, file) in files {
             let patch = match path.strip_prefix(self.top).ok().and_then(Path::to_str) {
                 None => Err(Omission::Outside),
                 Some(_) if ignored.contains(&path) => Err(Omission::Ignored),
+                Some(_) if file.content.size >= unfit_bytes => Err(Omission::TooLarge),
                 Some(name) => self.creation(name, file),
             };
+            if let Ok(patch) = &patch
+                && !self.has_room(patch.len() as u64)
+            {
+                unfit_bytes = file.content.size;
+            }
             self.add(&path, Some(file), patch);
         }
         self.changes.files.sort_by(|a, b| a.path.cmp(&b.path));
