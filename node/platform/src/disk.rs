@@ -23,6 +23,7 @@ pub struct WriteBehind<F> {
 }
 
 impl<F: Borrow<File>> WriteBehind<F> {
+    /// Wraps a file, or a reference to one. The caller must still sync it.
     pub const fn new(file: F) -> Self {
         Self {
             file,
