@@ -72,6 +72,7 @@ impl HeartbeatAggregator {
         Self::default()
     }
 
+    /// Sets how long unchanged batches wait.
     pub const fn set_pace(&mut self, pace: Pace) {
         self.pace = pace;
     }

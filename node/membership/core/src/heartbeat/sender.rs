@@ -81,6 +81,7 @@ impl HeartbeatSender {
         }
     }
 
+    /// Sets which changes of a network delay are reported before the next full batch.
     pub const fn set_pace(&mut self, pace: Pace) {
         self.pace = pace;
     }
