@@ -21,6 +21,7 @@ pub(crate) const SHARED_MEMORY: &str = "shm";
 pub(crate) const STDIN: &str = "in";
 
 const REMOVAL_ATTEMPTS: u32 = 16;
+const DISK_HEADROOM_BYTES: u64 = 2 << 30;
 
 #[derive(Clone, Debug)]
 pub(crate) struct PartDir(pub(crate) PathBuf);
@@ -94,6 +95,12 @@ pub(crate) fn log_path(logs: &Path, stream: LogStream) -> PathBuf {
         LogStream::Stdout => "stdout",
         LogStream::Stderr => "stderr",
     })
+}
+
+/// Returns how much of a disk the unused caches and kept projects leave free. It is twice the reserve
+/// of jobs.
+pub(crate) fn disk_headroom_bytes(disk: &rustix::fs::StatVfs) -> u64 {
+    DISK_HEADROOM_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10)
 }
 
 /// Gives the owner back the permissions that a job may have removed.

@@ -25,7 +25,6 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
-pub(crate) use self::writable::disk_headroom_bytes;
 pub use self::writable::{CacheLease, Caches};
 use crate::part_dir::remove_tree;
 use crate::pool::WriteLease;

@@ -50,7 +50,6 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use self::cache::Cache;
-pub(crate) use self::cache::disk_headroom_bytes;
 pub use self::cache::{CacheLease, Caches, Prefix};
 pub use self::glibc::{glibc_minor, own_glibc_minor};
 pub use self::local::LocalTools;

@@ -10,7 +10,7 @@ use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_types::agent_name::AgentName;
 use tokio::time::Instant;
 
-use crate::environment::disk_headroom_bytes;
+use crate::part_dir::disk_headroom_bytes;
 use crate::protocol::{Footprint, SANDBOX_IDLE_TIMEOUT};
 
 /// The files of a project are deleted when no part has used them for this long.

@@ -13,14 +13,11 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
 
 use super::{Cache, Entry, PREFIX, Prefix, discard, marker_path};
-use crate::part_dir::grant_access;
+use crate::part_dir::{disk_headroom_bytes, grant_access};
 use crate::protocol::{CacheQuota, HostLink, HostPath};
 
 /// Maximum number of caches, unless more are in use.
 const CACHES_MAX: usize = 256;
-/// Unused caches leave this much of the disk free, or a tenth of a small disk. It is twice the
-/// reserve of jobs.
-const DISK_HEADROOM_BYTES: u64 = 2 << 30;
 const INODE_HEADROOM: u64 = 8_192;
 
 /// The caches of all people on this host. Clones share the same state.
@@ -144,10 +141,6 @@ impl Caches {
             }
         }
     }
-}
-
-pub(crate) fn disk_headroom_bytes(disk: &rustix::fs::StatVfs) -> u64 {
-    DISK_HEADROOM_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10)
 }
 
 /// Selects the unused entries to evict. An entry that exceeds the whole quota is evicted anyway, so
