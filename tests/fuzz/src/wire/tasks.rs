@@ -3,7 +3,7 @@
 #[allow(dead_code, unreachable_pub, clippy::all)]
 #[path = "../../../../node/tasks/sandbox/src/error.rs"]
 mod sandbox_error;
-#[allow(dead_code, unreachable_pub, clippy::all)]
+#[allow(dead_code, unreachable_pub, unused_imports, clippy::all)]
 #[path = "../../../../node/tasks/wire/src/lib.rs"]
 mod wire;
 

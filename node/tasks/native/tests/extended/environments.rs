@@ -8,7 +8,6 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_ledger::types::Hash;
 use mesh30k_native::{Confinement, Environments, Prefix, Resolved, Runner, RunnerSettings};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::{Failure, FailureCode};
