@@ -28,6 +28,7 @@ const PARTS: u32 = 1_000;
 const SLOWDOWN_OF_DISTANT_PARTS_MAX: f64 = 1.3;
 const ROUND_TRIPS_PER_RUN_MAX: f64 = 2.5;
 const ROUND_TRIPS_PER_EDIT_MAX: f64 = 4.0;
+const ECHO_OVERHEAD_MS_MAX: f64 = 20.0;
 const TRANSACTIONS_MAX: usize = 100;
 /// Longer than a leader's lease and the block interval.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -348,6 +349,35 @@ fn edited_project_needs_few_round_trips() {
         "| one edit in 5,000 files | {near_s:.3} s | {far_s:.3} s | {round_trips:.2} round trips |"
     );
     assert!(round_trips <= ROUND_TRIPS_PER_EDIT_MAX, "{round_trips:.2}");
+}
+
+#[test]
+#[ignore = "checks timings: make soak"]
+fn piped_line_returns_in_one_round_trip() {
+    const ROUND_TRIP_MS: u32 = 80;
+    /// Prints the microseconds that each line takes. The first also waits for the job's start.
+    const ECHO: &str = r#"bash -c 'coproc mesh30k run --host host -- cat
+        for n in $(seq 22); do
+            sleep 0.3; began=${EPOCHREALTIME/[.,]}
+            echo $n >&${COPROC[1]}; read -r line <&${COPROC[0]}; [ $line = $n ] || exit 1
+            echo $((${EPOCHREALTIME/[.,]} - began))
+        done; input=${COPROC[1]}; exec {input}>&-; wait'"#;
+
+    let mesh = DistantHost::start(None);
+    let link = Link {
+        round_trip_ms: ROUND_TRIP_MS,
+        ..Link::default()
+    };
+    mesh.emulator.set(&[Link::default(), link]);
+
+    let printed = mesh.sites[2].script(ECHO, COMMAND_TIMEOUT);
+    let lines = printed.lines().skip(1);
+    let mut took_ms = Vec::from_iter(lines.map(|us| us.parse::<f64>().unwrap() / 1e3));
+    took_ms.sort_by(f64::total_cmp);
+    let median_ms = took_ms[took_ms.len() / 2];
+    let slowest_ms = took_ms[took_ms.len() - 1];
+    println!("| a piped line | median {median_ms:.1} ms | slowest {slowest_ms:.1} ms |");
+    assert!(median_ms <= f64::from(ROUND_TRIP_MS) + ECHO_OVERHEAD_MS_MAX);
 }
 
 /// Reads the task as untyped JSON, so that it can also measure an older binary.
