@@ -149,14 +149,15 @@ class WorkerTest(unittest.TestCase):
     def test_time_limit_applies_to_each_call(self) -> None:
         def call(number: int) -> int:
             print(number)
-            time.sleep(60 if number == 3 else 0.7)
+            time.sleep(60 if number == 6 else 0.9)
             return number
 
+        # The short calls exceed the limit together, and each has seconds to spare on a busy host.
         with contextlib.redirect_stdout(io.StringIO()) as printed:
-            futures = burst(call, 4, time=2)
-        self.assertEqual([future.result() for future in futures[:3]], [0, 1, 2])
-        self.assertRaises(mesh30k.TimeLimit, futures[3].result)
-        self.assertEqual(printed.getvalue().split(), ["0", "1", "2", "3"])
+            futures = burst(call, 7, time=5)
+        self.assertEqual([future.result() for future in futures[:6]], list(range(6)))
+        self.assertRaises(mesh30k.TimeLimit, futures[6].result)
+        self.assertEqual(printed.getvalue().split(), list("0123456"))
 
     @mock.patch("mesh30k._pool.estimate_capacity", return_value=Capacity(2, 0))
     def test_long_call_does_not_hold_back_others_and_can_be_cancelled(self, _: object) -> None:
