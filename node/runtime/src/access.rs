@@ -135,6 +135,8 @@ rules! {
     CONTROL_SLIS = on_lane(lanes::CONTROL, "control: SLIs", Member, (6_000, 64), "copying 30 periods");
     /// Expired messages, and messages for another chain. Honest peers can also send these.
     CONTROL_STALE = on_lane(lanes::CONTROL, "control: late, other chain", Unregistered, (120, ANY), "decoding one envelope");
+    /// A private mesh's registry updates.
+    REGISTRY = on_lane(lanes::REGISTRY, "registry", lanes::REGISTRY.from(), (30_000, ANY), "in a private mesh, checking the signatures of one update from a voter");
     /// A coordinator's challenge to a host.
     CONFLICT_CHALLENGE = on_lane(lanes::CONFLICT, "conflict: challenge", Member, (1_200, 16), "signing 64 answers, for a voter of their sector");
     /// Reports of suspected conflicts, sent to a coordinator.

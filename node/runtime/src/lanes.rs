@@ -29,6 +29,9 @@ pub const VOTE: Lane = Lane::new("vote")
 pub const EVENT: Lane = Lane::EVENT.only_from(PeerClass::Member).stable();
 /// Heartbeats from host to cluster lead, and from cluster lead to coordinator.
 pub const CONTROL: Lane = Lane::CONTROL.stable();
+/// A private mesh's registry updates, from the coordinator to each member. They are the coordinator's
+/// largest idle cost, and the envelope of [`CONTROL`] would be a fifth of it.
+pub const REGISTRY: Lane = Lane::new("registry").only_from(PeerClass::Member).stable();
 /// Challenges, reports of suspected conflicts, and conflict logs.
 pub const CONFLICT: Lane = Lane::new("conflict")
     .with_max_body_bytes(1 << 20)
@@ -86,7 +89,7 @@ pub const ADMISSION: Lane = Lane::new("admission")
 pub const TUNNELS: [Lane; 3] = [RPC, VIA, JOB];
 
 /// All lanes.
-pub const ALL: [Lane; 18] = [
+pub const ALL: [Lane; 19] = [
     RAFT,
     RAFT_APPEND,
     SYNC,
@@ -94,6 +97,7 @@ pub const ALL: [Lane; 18] = [
     VOTE,
     EVENT,
     CONTROL,
+    REGISTRY,
     CONFLICT,
     CHECKPOINT,
     BLOB,

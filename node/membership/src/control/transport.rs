@@ -12,7 +12,7 @@ use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::{ChainContext, Domain};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{
-    Control, Inbound, MAX_GOSSIP_BYTES, NotifyError, Reply, RequestError, Undecodable,
+    Control, Inbound, Lane, MAX_GOSSIP_BYTES, NotifyError, Reply, RequestError, Undecodable,
 };
 use mesh30k_runtime::inbound::cause;
 use mesh30k_runtime::lanes;
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::clock::MeshClock;
-use super::{ControlMessage, ControlNotice, SectorGossip};
+use super::{ControlMessage, ControlNotice, RegistryNotice, SectorGossip};
 use crate::event_log::EventLog;
 
 /// Capacity of the loopback queue, which holds this node's notices (one-way messages) to itself.
@@ -206,18 +206,26 @@ impl MeshTransport {
             return;
         }
 
+        if let Some(bytes) = self.seal(encode(&ControlMessage::Notice(notice)), NOTICE_TTL_US) {
+            self.send(target, lanes::CONTROL, bytes);
+        }
+    }
+
+    /// Sends a notice to another member of a private mesh, like [`Self::notify`].
+    pub(crate) fn notify_registry(&self, target: NodeId, notice: &RegistryNotice) {
+        self.send(target, lanes::REGISTRY, encode(notice).into());
+    }
+
+    fn send(&self, target: NodeId, lane: Lane, bytes: Bytes) {
         let Some(peer) = self.0.roster.load().peer_of(target) else {
             return;
         };
-        let Some(bytes) = self.seal(encode(&ControlMessage::Notice(notice)), NOTICE_TTL_US) else {
-            return;
-        };
 
-        match self.0.control.notify(peer, lanes::CONTROL, bytes) {
+        match self.0.control.notify(peer, lane, bytes) {
             Ok(()) | Err(NotifyError::Closed) => {}
             Err(error) => {
                 self.0.metrics.count_drops("control", 1);
-                tracing::debug!(%error, %target, "dropped control notice");
+                tracing::debug!(%error, %target, %lane, "dropped notice");
             }
         }
     }

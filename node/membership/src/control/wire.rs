@@ -1,5 +1,5 @@
-//! Sector messages on the "control" lane and on the sector and summary topics. New enum variants
-//! must be appended.
+//! Sector messages on the "control" and "registry" lanes, and on the sector and summary topics. New
+//! enum variants must be appended.
 
 use std::time::Duration;
 
@@ -63,8 +63,13 @@ pub enum ControlNotice {
         /// The host's latest committed sequence number.
         newest: u64,
     },
-    /// What a member of release 0.1 gets in place of [`Self::Update`].
+    /// What a member of release 0.1 gets in place of [`RegistryNotice::Update`].
     Delta(SectorDelta),
+}
+
+/// A one-way message on the "registry" lane, which has no envelopes.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum RegistryNotice {
     /// A private mesh's replacement for [`SectorGossip::Delta`]. The connection authenticates the
     /// coordinator, so the message needs neither its signature nor its votes.
     Update {

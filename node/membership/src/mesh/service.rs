@@ -26,7 +26,7 @@ use super::reports::AgentReports;
 use super::trends::{self, SharedTrends};
 use crate::control::{MeshTransport, MeshTransportParts, clock};
 use crate::mesh_ledger::MeshLedger;
-use crate::sectors::{LeftBehind, SectorParts, SectorService, SliStore};
+use crate::sectors::{LeftBehind, SectorParts, SectorService, SliStore, member_updates};
 
 /// Capacity of the queue that carries coordinators' requests to this host's heartbeat loop.
 const HOST_SIGNALS: usize = 64;
@@ -68,7 +68,7 @@ impl MeshService {
     /// Starts all loops. The node must already appear in its local ledger and roster.
     ///
     /// # Errors
-    /// Returns [`AcceptError`] if the "control" lane already has a handler.
+    /// Returns [`AcceptError`] if the "control" or "registry" lane already has a handler.
     pub fn start(parts: MeshParts) -> Result<Self, AcceptError> {
         let MeshParts {
             me,
@@ -84,6 +84,7 @@ impl MeshService {
         } = parts;
         let stop = CancellationToken::new();
         let inbox = control.accept(lanes::CONTROL)?;
+        let updates = control.accept(lanes::REGISTRY)?;
 
         let context = ledger.context();
         let transport = MeshTransportParts {
@@ -123,6 +124,11 @@ impl MeshService {
             "heartbeats",
             (dispatcher, inbox, local, stop.clone()),
             |(dispatcher, inbox, local, stop)| Box::pin(serve(dispatcher, inbox, local, stop)),
+        );
+        spawn_restarted(
+            "member-updates",
+            (sectors.clone(), updates, stop.clone()),
+            |(sectors, updates, stop)| Box::pin(member_updates::receive(sectors, updates, stop)),
         );
 
         spawn_restarted(

@@ -118,7 +118,7 @@ impl SectorHandle {
     }
 
     /// Handles a coordinator's update, which also names this node's newest `committed` heartbeat.
-    pub(crate) fn on_member_update(&self, from: NodeId, update: MemberUpdate, committed: u64) {
+    pub(super) fn on_member_update(&self, from: NodeId, update: MemberUpdate, committed: u64) {
         self.on_direct_update(from, Update::of_member(update, committed));
     }
 

@@ -1,14 +1,16 @@
-//! Sends a private mesh's sector updates from the coordinator to each member.
+//! Carries a private mesh's sector updates from the coordinator to each member.
 
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::lead::{MemberUpdate, SectorDelta};
-use mesh30k_p2p::Release;
+use mesh30k_p2p::{Inbound, Inbox, Release, peer_span};
+use mesh30k_runtime::{access, inbound};
+use tokio_util::sync::CancellationToken;
 
 use super::app::SharedVoterState;
-use super::members;
-use crate::control::{ControlNotice, MeshTransport};
+use super::{SectorHandle, members};
+use crate::control::{ControlNotice, MeshTransport, RegistryNotice};
 
-/// The first release that understands [`ControlNotice::Update`].
+/// The first release that understands [`RegistryNotice::Update`].
 const UPDATES_SINCE: Release = Release([0, 2, 0]);
 
 /// Sends an update to the members that understand it.
@@ -17,11 +19,33 @@ pub(super) fn send(transport: &MeshTransport, voter: &SharedVoterState, update: 
         if needs_deltas(transport, node) {
             continue;
         }
-        let notice = ControlNotice::Update {
+        let notice = RegistryNotice::Update {
             update: update.clone(),
             committed: voter.lock().state.batches().newest_sequence(node),
         };
-        transport.notify(node, notice);
+        transport.notify_registry(node, &notice);
+    }
+}
+
+/// Applies the updates that arrive, until cancelled or until the network shuts down.
+pub(crate) async fn receive(sectors: &SectorHandle, inbox: &mut Inbox, stop: &CancellationToken) {
+    while let Some(Some(inbound)) = stop.run_until_cancelled(inbox.recv()).await {
+        on_inbound(sectors, inbound);
+    }
+}
+
+fn on_inbound(sectors: &SectorHandle, mut inbound: Inbound) {
+    let Some(RegistryNotice::Update { update, committed }) = inbound::decode(&mut inbound) else {
+        return;
+    };
+    let Ok(_permit) = inbound.admit(&access::REGISTRY.quota) else {
+        return;
+    };
+
+    let _span = peer_span(&inbound.peer).entered();
+    match sectors.transport().roster().load().node_of(&inbound.peer) {
+        Some(from) => sectors.on_member_update(from, update, committed),
+        None => tracing::debug!("ignored sector update: the peer is not in the local ledger"),
     }
 }
 

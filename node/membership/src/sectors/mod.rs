@@ -56,7 +56,7 @@ mod handle;
 mod hedged;
 mod leaders;
 mod leases;
-mod member_updates;
+pub(crate) mod member_updates;
 mod members;
 mod paging;
 mod published;

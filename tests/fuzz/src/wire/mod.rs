@@ -71,7 +71,7 @@ pub fn ledger_wire(bytes: &[u8]) {
 
 /// Decodes heartbeats, coordinator gossip, sector log entries and sector updates.
 pub fn sector_wire(bytes: &[u8]) {
-    let Some((kind, bytes)) = choose(bytes, 4) else {
+    let Some((kind, bytes)) = choose(bytes, 5) else {
         return;
     };
     match kind {
@@ -95,6 +95,7 @@ pub fn sector_wire(bytes: &[u8]) {
             strict::<SectorEntry>(bytes, MAX_BYTES),
             SectorEntry::decode(bytes).ok()
         ),
+        4 => drop(strict::<sectors::RegistryNotice>(bytes, MAX_BYTES)),
         _ => {
             let news = SectorDelta::decode(bytes).ok();
             assert!(news.is_none_or(|news| news.encode() == bytes));
@@ -116,6 +117,7 @@ pub fn messages() -> Vec<Message> {
         Message::borsh::<ledger::Announcement>("block-announcement"),
         Message::borsh::<ledger::ValidatorNotice>("vote"),
         Message::borsh::<sectors::SectorGossip>("sector-gossip"),
+        Message::borsh::<sectors::RegistryNotice>("registry"),
         Message::borsh::<SectorEntry>("sector-entry"),
         Message::borsh::<admission::TokenFormat>("invitation-token"),
         Message::borsh::<BTreeMap<String, TreeEntry>>("directory-listing"),

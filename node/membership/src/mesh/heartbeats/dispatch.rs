@@ -341,9 +341,6 @@ impl Dispatcher {
                 self.on_suspicion(from, cluster, host, true)
             }
             ControlNotice::Delta(delta) => self.sectors.on_direct_delta(from, delta),
-            ControlNotice::Update { update, committed } => {
-                self.sectors.on_member_update(from, update, committed)
-            }
             ControlNotice::AskFull { sector, newest } => {
                 let leads = self
                     .sectors
