@@ -42,6 +42,7 @@ fn market() -> Market {
         queued: 0,
         fetch_bytes: 0,
         compile_bytes: 0,
+        has_project: false,
         displaceable: 0,
         latency_ms: 0,
         wait_ms: 0,

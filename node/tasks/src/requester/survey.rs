@@ -605,6 +605,7 @@ impl Surveyor<'_> {
             queued: 0,
             fetch_bytes: 0,
             compile_bytes: 0,
+            has_project: false,
             displaceable: 0,
             latency_ms: 0,
             wait_ms: 0,

@@ -257,6 +257,7 @@ impl Replay<'_> {
             queued,
             fetch_bytes: 0,
             compile_bytes: 0,
+            has_project: false,
             displaceable: 0,
             latency_ms: 0,
             wait_ms: 0,

@@ -95,6 +95,9 @@ pub struct Candidate {
     pub fetch_bytes: u64,
     /// Size of the module if the candidate must compile it, or 0.
     pub compile_bytes: u64,
+    /// True if the candidate has run an earlier version of the task's project. After an edit,
+    /// `fetch_bytes` does not show that, because no host has the new listing.
+    pub has_project: bool,
     /// The measured round-trip time.
     pub latency_ms: u64,
     /// The expected wait behind other work, from the candidate's impedance. It counts until the
@@ -157,6 +160,7 @@ impl Candidate {
             displaceable: 0,
             fetch_bytes: 0,
             compile_bytes: 0,
+            has_project: false,
             latency_ms: 0,
             wait_ms: 0,
             work: None,
@@ -188,13 +192,15 @@ impl Candidate {
         }
     }
 
-    /// Returns the rank among equally fast candidates: the cheapest first, and then the cleanest.
-    const fn tie_break(&self) -> (Uftns, bool, u64, bool) {
+    /// Returns the rank among equally fast candidates: the cheapest first, then the cleanest, and
+    /// then one that has the files.
+    const fn tie_break(&self) -> (Uftns, bool, u64, bool, bool) {
         (
             self.rate,
             !self.is_attested,
             self.mg_per_kwh,
             !self.is_local,
+            !self.has_project,
         )
     }
 

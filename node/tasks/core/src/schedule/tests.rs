@@ -20,6 +20,7 @@ pub(crate) fn host(node: u64) -> Candidate {
         queued: 0,
         fetch_bytes: 0,
         compile_bytes: 0,
+        has_project: false,
         displaceable: 0,
         latency_ms: 1,
         wait_ms: 0,
@@ -104,6 +105,22 @@ fn makespan_ms(speeds_ms: &[u64], mut parts: usize) -> u64 {
         scheduler.on_result(id, speeds_ms[id.host.0 as usize], 0);
     }
     now
+}
+
+#[test]
+fn project_returns_to_its_host_unless_that_is_busy() {
+    let previous = Candidate {
+        has_project: true,
+        latency_ms: 5,
+        ..host(2)
+    };
+    assert_eq!(first_choice(Prefer::Fast, &[host(1), previous]), 2);
+
+    let busy = Candidate {
+        queued: 1,
+        ..previous
+    };
+    assert_eq!(first_choice(Prefer::Fast, &[host(1), busy]), 1);
 }
 
 #[test]

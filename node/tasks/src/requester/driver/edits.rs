@@ -10,6 +10,7 @@ use hashlink::LruCache;
 use mesh30k_blobs::{BlobError, Blobs};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::order::{INLINE_BYTES_MAX, Work};
+use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_wire::{EDITED_BYTES_MAX, INLINE_INPUTS_MAX, TreeEdit};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::native::Outputs;
@@ -29,6 +30,19 @@ pub(crate) struct SentProjects(Mutex<LruCache<Destination, Vec<BlobRef>>>);
 impl Default for SentProjects {
     fn default() -> Self {
         Self(Mutex::new(LruCache::new(REMEMBERED_MAX)))
+    }
+}
+
+impl SentProjects {
+    /// Returns whether `program` runs in a project of which `host` has got some version.
+    pub(crate) fn has(&self, host: NodeId, program: &Program) -> bool {
+        match program {
+            Program::Native(native) if native.outputs == Outputs::Project => {
+                let destination = (host, native.working_dir.clone());
+                self.0.lock().contains_key(&destination)
+            }
+            _ => false,
+        }
     }
 }
 

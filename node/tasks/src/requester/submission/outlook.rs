@@ -58,6 +58,7 @@ impl Context {
             queued: load.running.saturating_add(load.waiting),
             fetch_bytes: 0,
             compile_bytes: 0,
+            has_project: false,
             displaceable: 0,
             latency_ms: 0,
             wait_ms: 0,

@@ -331,6 +331,10 @@ impl Surveyor<'_> {
             displaceable: offer.displaceable.min(slots_max),
             fetch_bytes: offer.missing_bytes,
             compile_bytes: if offer.is_compiled { 0 } else { module_bytes },
+            has_project: self
+                .context
+                .sent_projects
+                .has(host, &submission.spec.program),
             latency_ms: monotonic().since_ms(started),
             wait_ms: observed.believed_wait_ms(if is_full { claimed_wait_ms } else { 0 }),
             work: attached.as_deref().and_then(reported_work),

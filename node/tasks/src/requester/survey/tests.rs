@@ -32,6 +32,7 @@ fn agent(number: u64, work_us: u64, price_uftns: u64) -> Candidate {
         queued: 0,
         fetch_bytes: 0,
         compile_bytes: 0,
+        has_project: false,
         displaceable: 0,
         latency_ms: 0,
         wait_ms: 0,
