@@ -21,7 +21,7 @@ use mesh30k_blobs::{BlobError, BlobLease};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_types::failure::Failure;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::timeout;
 
 use super::error::TaskError;
@@ -72,30 +72,47 @@ impl StdinStream {
         })
     }
 
+    /// Spools `body`. Clients send pieces of a few kilobytes, so those that arrive during one write
+    /// share the next.
     async fn fill<E: Display>(
         &self,
-        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+        mut body: impl Stream<Item = Result<Bytes, E>> + Unpin,
         meter: &mut UploadMeter<'_>,
     ) -> Result<(), Failure> {
-        let mut batches = body.ready_chunks(PIECES_MAX);
+        let (sender, mut receiver) = mpsc::channel(PIECES_MAX);
+        let receive = async move {
+            while let Some(piece) = body.next().await {
+                let piece = piece.map_err(|_| Failure::incomplete(DISCONNECTED))?;
+                // This cannot fail, because the receiver outlives this future.
+                drop(sender.send(piece).await);
+            }
+            Ok(())
+        };
+
+        let store = async {
+            let mut pieces = Vec::new();
+            while receiver.recv_many(&mut pieces, PIECES_MAX).await > 0 {
+                self.append(pieces.concat(), meter).await?;
+                pieces.clear();
+            }
+            Ok(())
+        };
+        tokio::try_join!(receive, store).map(drop)
+    }
+
+    /// Adds `bytes` to the spool, and waits until the job is close enough behind.
+    async fn append(&self, bytes: Vec<u8>, meter: &mut UploadMeter<'_>) -> Result<(), Failure> {
+        let offset = self.spool.stored_bytes();
+        meter
+            .grow_to(offset.saturating_add(bytes.len() as u64))
+            .map_err(UploadError::Quota)?;
+        self.spool.write(offset, bytes.into()).await?;
+        self.phase.send_modify(|_| {});
+
+        // This cannot fail, because `self` holds the sender.
         let mut read_bytes = self.read_bytes.subscribe();
-        while let Some(pieces) = batches.next().await {
-            let pieces: Result<Vec<_>, _> = pieces.into_iter().collect();
-            let bytes = pieces
-                .map_err(|_| Failure::incomplete(DISCONNECTED))?
-                .concat();
-
-            let offset = self.spool.stored_bytes();
-            meter
-                .grow_to(offset.saturating_add(bytes.len() as u64))
-                .map_err(UploadError::Quota)?;
-            self.spool.write(offset, bytes.into()).await?;
-            self.phase.send_modify(|_| {});
-
-            // This cannot fail, because `self` holds the sender.
-            let is_close = |read: &u64| offset.saturating_sub(*read) < WINDOW_BYTES;
-            drop(read_bytes.wait_for(is_close).await);
-        }
+        let is_close = |read: &u64| offset.saturating_sub(*read) < WINDOW_BYTES;
+        drop(read_bytes.wait_for(is_close).await);
         Ok(())
     }
 
