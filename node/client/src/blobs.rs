@@ -25,6 +25,7 @@ use mesh30k_api::routes;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_types::blob::{BlobRef, TimedEntry, Tree, TreeEntry};
 use ureq::http::StatusCode;
+use ureq::http::header::CONTENT_LENGTH;
 use ureq::{AsSendBody, SendBody};
 
 pub use self::directory::{Candidate, Directory, LocalEntry, LocalTree, Selection};
@@ -262,7 +263,10 @@ impl ApiClient {
         let stored = if blob.size <= SMALL_FILE_BYTES_MAX {
             self.upload(read_file(blob, path)?.as_slice())?
         } else {
-            self.put_blob_stream(&mut File::open(path).map_err(file_error(path))?.take(blob.size))?
+            // A file that has shrunk is padded, so that its hash shows the change.
+            let file = File::open(path).map_err(file_error(path))?;
+            let mut content = file.chain(io::repeat(0)).take(blob.size);
+            self.upload_with_size(SendBody::from_reader(&mut content), Some(blob.size))?
         };
         check_unchanged(path, blob, stored)
     }
@@ -342,7 +346,19 @@ impl ApiClient {
     }
 
     fn upload(&self, body: impl AsSendBody) -> Result<BlobRef, ClientError> {
-        let request = self.post_once(routes::UPLOAD_BLOB.path())?;
+        self.upload_with_size(body, None)
+    }
+
+    /// Without a `size`, ureq sends a reader in chunks of 10 KiB, each of which wakes the node.
+    fn upload_with_size(
+        &self,
+        body: impl AsSendBody,
+        size: Option<u64>,
+    ) -> Result<BlobRef, ClientError> {
+        let mut request = self.post_once(routes::UPLOAD_BLOB.path())?;
+        if let Some(size) = size {
+            request = request.header(CONTENT_LENGTH, size);
+        }
         let request = request
             .content_type("application/octet-stream")
             .config()
@@ -458,7 +474,49 @@ pub(crate) fn file_error<E: Display>(path: &Path) -> impl FnOnce(E) -> ClientErr
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
     use super::*;
+
+    /// Answers one upload, which must state its length, with the name of its body.
+    fn answer_upload(listener: &TcpListener) {
+        let (mut stream, _) = listener.accept().unwrap();
+        let mut reader = BufReader::new(&stream);
+        let lines = reader.by_ref().lines().map(Result::unwrap);
+        let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+        let length = head
+            .iter()
+            .find_map(|line| line.strip_prefix("content-length: "));
+
+        let mut body = vec![0; length.unwrap().parse().unwrap()];
+        reader.read_exact(&mut body).unwrap();
+        let answer = serde_json::to_string(&BlobRef::of(&body)).unwrap();
+        write!(
+            stream,
+            "HTTP/1.1 200 -\r\nConnection: close\r\n\r\n{answer}"
+        )
+        .unwrap();
+    }
+
+    #[test]
+    fn large_file_is_sent_with_its_length_and_must_not_shrink() {
+        let content = vec![7; 2 * SMALL_FILE_BYTES_MAX as usize];
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = ApiClient::new(&listener.local_addr().unwrap().to_string()).without_token();
+        let upload = |on_disk: &[u8]| {
+            std::fs::write(file.path(), on_disk).unwrap();
+            std::thread::scope(|scope| {
+                scope.spawn(|| answer_upload(&listener));
+                client.upload_file(BlobRef::of(&content), file.path())
+            })
+        };
+
+        upload(&content).unwrap();
+        let error = upload(&content[1..]).unwrap_err().to_string();
+        assert!(error.contains("changed during the upload"), "{error}");
+    }
 
     #[test]
     fn small_blobs_share_requests_within_both_limits() {

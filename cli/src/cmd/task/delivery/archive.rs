@@ -1,6 +1,6 @@
 //! Resumable download of one part's output archive.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Read, Write};
 
 use anyhow::Context as _;
 use mesh30k_api::tasks::{PartResult, PartRow};
@@ -15,6 +15,8 @@ use crate::cmd::task::reconnect::retrying;
 const RESUMES_MAX: usize = 3;
 /// Maximum number of unwanted bytes that are read to keep a connection open.
 const DRAINED_BYTES_MAX: u64 = 1 << 20;
+/// Bytes copied at a time. With the default of 8 KiB, hashing and writing a file take much longer.
+const COPIED_BYTES_MAX: u64 = 256 << 10;
 
 /// The bytes of an archive, of which a reader may already have some.
 pub(crate) trait ArchiveBytes: Read + Sized {
@@ -220,7 +222,9 @@ pub(crate) fn copy_exact(
     bytes: u64,
     writer: &mut impl Write,
 ) -> io::Result<()> {
-    if io::copy(&mut reader.take(bytes), writer)? < bytes {
+    let capacity = bytes.clamp(1, COPIED_BYTES_MAX) as usize;
+    let mut reader = BufReader::with_capacity(capacity, reader.take(bytes));
+    if io::copy(&mut reader, writer)? < bytes {
         return Err(io::Error::new(
             io::ErrorKind::UnexpectedEof,
             "the output archive is truncated",
