@@ -4,13 +4,14 @@
 //! tell which files are tracked. If it fails, none is.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use mesh30k_platform::files::project::{git_paths, is_repository, tracked_files};
 
-use super::{has_below, kinds};
+use super::kinds;
 
 /// Returns the top of the repository that contains the canonical directory `dir`, or else `dir`. A
 /// repository of dotfiles, which has the whole home directory, is not the project of a directory in it.
@@ -28,14 +29,17 @@ pub fn ignored_files<'a>(top: &Path, files: impl Iterator<Item = &'a Path>) -> B
     ignored.map(Path::to_owned).collect()
 }
 
-/// The tracked files and the ignore rules of a project, and of the repositories inside it. All paths are canonical.
+/// The tracked files and the ignore rules of a project, and of the repositories inside it.
+///
+/// All paths are canonical, so the keys are their bytes, which compare much faster than components.
 pub(super) struct Git {
     /// The top of the repository, or else the project's directory.
     top: PathBuf,
-    directories: BTreeMap<PathBuf, Patterns>,
-    tracked: BTreeSet<PathBuf>,
+    directories: BTreeMap<OsString, Patterns>,
+    /// The tracked files, and the directories above them.
+    tracked: BTreeSet<OsString>,
     /// The directories whose tracked files are known, if they are repositories.
-    searched: BTreeSet<PathBuf>,
+    searched: BTreeSet<OsString>,
 }
 
 /// What one directory adds to the rules.
@@ -62,15 +66,25 @@ impl Git {
     /// Returns whether git tracks `path`, or a file below it.
     pub(super) fn tracks(&mut self, path: &Path) -> bool {
         for dir in path.ancestors().skip(1) {
-            if self.searched.contains(dir) || !dir.starts_with(&self.top) {
+            if self.searched.contains(dir.as_os_str()) || !dir.starts_with(&self.top) {
                 break;
             }
-            self.searched.insert(dir.to_owned());
+            self.searched.insert(dir.into());
             if is_repository(dir) {
-                self.tracked.extend(tracked_files(dir).unwrap_or_default());
+                self.add_tracked(dir);
             }
         }
-        has_below(&self.tracked, path)
+        self.tracked.contains(path.as_os_str())
+    }
+
+    fn add_tracked(&mut self, repository: &Path) {
+        for file in tracked_files(repository).unwrap_or_default() {
+            for path in file.ancestors() {
+                if !self.tracked.insert(path.into()) {
+                    break;
+                }
+            }
+        }
     }
 
     /// Returns whether an untracked directory has a file that is neither ignored nor a cache.
@@ -97,12 +111,12 @@ impl Git {
         let Some(parent) = path.parent().filter(|parent| parent.starts_with(&self.top)) else {
             return false;
         };
-        if !self.directories.contains_key(parent) {
+        if !self.directories.contains_key(parent.as_os_str()) {
             self.load(parent);
         }
         for patterns in parent
             .ancestors()
-            .filter_map(|dir| self.directories.get(dir))
+            .filter_map(|dir| self.directories.get(dir.as_os_str()))
         {
             if patterns.is_excluded {
                 return true;
@@ -143,7 +157,7 @@ impl Git {
 
         let is_excluded = !is_top && self.ignores(dir, true);
         self.directories.insert(
-            dir.to_owned(),
+            dir.into(),
             Patterns {
                 files,
                 is_top,

@@ -7,6 +7,7 @@
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -70,7 +71,7 @@ pub(super) struct Comparison<'a> {
     top: &'a Path,
     secrets: &'a SecretValues,
     /// The sent files that are not yet compared.
-    remaining: BTreeMap<PathBuf, SentFile>,
+    remaining: BTreeMap<OsString, SentFile>,
     cache: FileCache,
     /// The length of the repository's object ids.
     digits: usize,
@@ -110,7 +111,7 @@ impl<'a> Comparison<'a> {
         for (name, old) in &tree.files {
             self.digits = old.object.len();
             let path = self.top.join(name);
-            match self.remaining.remove(&path) {
+            match self.remaining.remove(path.as_os_str()) {
                 Some(file) if self.is_known_to_equal(old, &file) => {}
                 Some(file) if file.content.size == old.bytes || is_comparable(old, &file) => {
                     candidates.push((name, old, file));
@@ -139,7 +140,8 @@ impl<'a> Comparison<'a> {
 
     /// Adds the files that no tree has as new ones.
     pub(super) fn finish(mut self) -> Changes {
-        let mut files = Vec::from_iter(std::mem::take(&mut self.remaining));
+        let remaining = std::mem::take(&mut self.remaining).into_iter();
+        let mut files = Vec::from_iter(remaining.map(|(path, file)| (PathBuf::from(path), file)));
         let ignored = ignored_files(self.top, files.iter().map(|(path, _)| path.as_path()));
         // Code is shared and small, so it gets its room before data and installed packages do.
         files.sort_by_cached_key(|(path, file)| {

@@ -40,8 +40,8 @@ impl Sending<'_> {
 
         let current = self.current;
         let top = repository_top(&current);
-        let is_from_repository =
-            self.files.files.keys().any(|path| path.starts_with(&top)) && is_repository(&top);
+        let mut paths = self.files.files.keys().map(Path::new);
+        let is_from_repository = paths.any(|path| path.starts_with(&top)) && is_repository(&top);
         let head = is_from_repository.then(|| commit::head(&top)).flatten();
         let trees = head
             .as_ref()

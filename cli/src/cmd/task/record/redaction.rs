@@ -154,9 +154,10 @@ fn values<'a>(
 }
 
 fn looks_random(text: &str) -> bool {
-    text.split(|letter: char| !letter.is_ascii_alphanumeric())
+    text.as_bytes()
+        .split(|byte| !byte.is_ascii_alphanumeric())
         .filter(|run| run.len() >= RANDOM_BYTES_MIN)
-        .any(|run| run.contains(char::is_numeric) && run.contains(char::is_alphabetic))
+        .any(|run| run.iter().any(u8::is_ascii_digit) && run.iter().any(u8::is_ascii_alphabetic))
 }
 
 /// Returns `None` if the pattern is invalid, which the tests rule out.

@@ -1,6 +1,7 @@
 //! The local files that a task was sent, each with the content that it had then.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -13,8 +14,8 @@ use super::patch::Mode;
 /// The files of one task.
 #[derive(Debug, Default)]
 pub(crate) struct SentFiles {
-    /// By canonical path.
-    pub(super) files: BTreeMap<PathBuf, SentFile>,
+    /// By the bytes of the canonical path, which compare much faster than its components.
+    pub(super) files: BTreeMap<OsString, SentFile>,
     pub(crate) cache: FileCache,
 }
 
@@ -67,7 +68,7 @@ impl SentFiles {
                     content: BlobRef::of(target.as_bytes()),
                     order: 0,
                 };
-                self.files.insert(top.join(name), link);
+                self.files.insert(top.join(name).into(), link);
             }
         }
     }
@@ -83,7 +84,7 @@ impl SentFiles {
     /// Drops the files below the canonical `dirs`.
     pub(crate) fn without(mut self, dirs: &[PathBuf]) -> Self {
         self.files
-            .retain(|path, _| !dirs.iter().any(|dir| path.starts_with(dir)));
+            .retain(|path, _| !dirs.iter().any(|dir| Path::new(path).starts_with(dir)));
         self
     }
 
@@ -93,7 +94,7 @@ impl SentFiles {
         } else {
             Mode::File
         };
-        self.files.entry(path).or_insert(SentFile {
+        self.files.entry(path.into()).or_insert(SentFile {
             mode,
             content,
             order,
