@@ -11,6 +11,7 @@ use mesh30k_api::events::ReleaseErrorRow;
 use mesh30k_api::report::{LastEventRow, SliPeriod, SliReport, SliRow, SliSet};
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{NodeId, ProposalId, SectorId};
+use mesh30k_membership_core::heartbeat::Pace;
 use mesh30k_membership_core::sli::{
     AvailabilitySample, Counts, Granularity, LastEvent, Sli, SliExcerpt, UptimeMeter, Window,
     WorkMeter,
@@ -34,9 +35,9 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 const SAMPLES_PER_SAVE: u8 = 6;
 /// Interval at which the daily counts for suggestions are collected.
 const DAILY_INTERVAL: Duration = Duration::from_secs(600);
-/// An ordinary node collects this many times less often while no client reads the SLIs, to save
-/// traffic.
-const ORDINARY_SLOWDOWN: u8 = 20;
+/// A node that [is one of many](SliCollector::is_one_of_many) collects this many times less often
+/// while no client reads the SLIs, to save the voters' traffic.
+const SLOWDOWN: u8 = 20;
 const CONCURRENT_REQUESTS_MAX: usize = 16;
 const GATHER_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -92,10 +93,10 @@ impl SliCollector {
 
         // Collect in a separate loop, so that a slow voter does not delay sampling or saving.
         let publish = async {
-            for turn in (0..SAMPLES_PER_SAVE * ORDINARY_SLOWDOWN).cycle() {
+            for turn in (0..SAMPLES_PER_SAVE * SLOWDOWN).cycle() {
                 shared_tick::sleep(SAMPLE_INTERVAL).await;
                 if turn == 0
-                    || turn.is_multiple_of(SAMPLES_PER_SAVE) && !self.transport.is_ordinary()
+                    || turn.is_multiple_of(SAMPLES_PER_SAVE) && !self.is_one_of_many()
                     || self.store.is_watched()
                 {
                     let report = self
@@ -110,6 +111,13 @@ impl SliCollector {
         };
 
         futures::future::join3(count, publish, self.collect_daily()).await;
+    }
+
+    /// Returns whether this node is ordinary, or a member of a large private mesh that is no voter.
+    fn is_one_of_many(&self) -> bool {
+        self.transport.is_ordinary()
+            || members::pace(&self.transport) == Pace::Sparing
+                && self.voter_groups.states().is_empty()
     }
 
     /// Keeps the daily counts of this node's own sectors up to date. Never returns.
@@ -127,7 +135,7 @@ impl SliCollector {
             // Just after a start, the node may not know its sectors or reach their voters yet.
             let is_complete = !sectors.is_empty() && unresponsive.is_empty();
             let interval = DAILY_INTERVAL.saturating_mul(if self.transport.is_ordinary() {
-                ORDINARY_SLOWDOWN.into()
+                SLOWDOWN.into()
             } else {
                 1
             });
