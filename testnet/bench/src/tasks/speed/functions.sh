@@ -16,6 +16,9 @@ require_numpy() { cp -r "$WHEELS" wheels && ls ./wheels/*.whl >requirements.txt;
 
 on_host() { HOME=$HOST_HOME mesh30k "$@"; }
 
+# The baseline keeps no record of its results.
+remove_records() { rm -r "$OUT/.mesh30k-records"; }
+
 await_port() { until (: <"/dev/tcp/127.0.0.1/$1") 2>/dev/null; do sleep 0.1; done; }
 
 # A project is a Git repository. Its job prints the file that a round may edit.
