@@ -6,7 +6,8 @@
 //!
 //! The *encoding* of a range is its proof, followed by its content. Unlike bao
 //! (<https://github.com/oconnor663/bao>), it does not interleave the two, so the content is read
-//! and written in one piece and is never copied.
+//! and written in one piece and is never copied. The `bao_tree` crate takes a third longer to
+//! encode and verify 512 KiB in memory, and cannot prove a range without its content.
 
 use std::ops::Range;
 
