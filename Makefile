@@ -22,6 +22,10 @@ EXTENDED_MODULES = $(STAGE) 'extended modules' $(NEXTEST) --tests --run-ignored 
 EXTENDED_FOLDERS = $(STAGE) 'extended folders' $(NEXTEST) --test extended --profile extended --test-threads $$((3 * $(CPUS) + 1)) $(ARGS)
 # Runs a command at the priority of a node's jobs, which is the lowest. Linux also gives each session a priority, in its autogroup.
 IDLE := chrt --idle 0 sh -c 'echo 19 >/proc/self/autogroup; exec "$$@"' idle
+# $(call beside,TARGETS,COMMAND) makes the targets with the CPU time that the command leaves unused, and waits for both.
+beside = setsid $(IDLE) make --no-print-directory $(1) & \
+	job=$$!; trap 'kill -- -$$job 2>/dev/null || true' EXIT; \
+	$(2); wait $$job
 # The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
 	CLIPPY_ARGS=--deny__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
@@ -58,13 +62,12 @@ test: build-tests ## run the quick tests, which need no root, browser or model (
 
 .PHONY: test-all
 test-all: export ALL_SEEDS := 1
-test-all: test extended-tools ## run everything that CI runs (needs root and micromamba)
+test-all: build-tests ## run everything that CI runs (needs root and micromamba)
+	@$(STAGE) packages .tools/setup.sh --extended
+	@# Tests hold cargo's lock only at their start, while the first of the other targets runs.
+	@$(call beside,extended-tools build-extended,make --no-print-directory test)
 	@$(EXTENDED_MODULES)
-	@cargo build --locked --workspace --test extended
-	@# These tests leave much CPU time unused, so the lints run beside them. nextest needs cargo's lock only while rustfmt runs.
-	@setsid $(IDLE) make --no-print-directory verify doctests & \
-		lints=$$!; trap 'kill -- -$$lints 2>/dev/null || true' EXIT; \
-		$(EXTENDED_FOLDERS); wait $$lints
+	@$(call beside,verify doctests,$(EXTENDED_FOLDERS))
 	@.tools/dependency-cache.sh save
 	@$(STAGE) demo $(MESH30K) testnet up --once --json
 
@@ -145,6 +148,10 @@ build-tests:
 	@# Whole-system tests start the binary. Building it with the tests compiles each dependency with one set of features.
 	@$(STAGE) build cargo build --locked --workspace --lib --bins --tests
 	@.tools/dependency-cache.sh save
+
+.PHONY: build-extended
+build-extended:
+	@$(STAGE) 'build: extended' cargo build --locked --workspace --test extended
 
 .PHONY: extended-tools
 extended-tools:
