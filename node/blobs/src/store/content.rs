@@ -305,18 +305,11 @@ fn is_current(lease: &BlobLease, verified: &Option<Stamp>) -> bool {
     verified.is_some() && stamp(lease.path()).ok() == *verified
 }
 
-/// Returns whether the file was synced as it was last verified. This needs no system call.
-fn is_verified_version_synced(lease: &BlobLease) -> bool {
-    let verified = lease.stored.verified.try_lock().and_then(|stamp| *stamp);
-    verified.is_some() && verified == *lease.stored.synced.lock()
-}
-
 /// Returns the blobs that may not be on disk yet, each once and with its current stamp.
 fn unsynced(leases: &[BlobLease]) -> io::Result<BTreeMap<&Path, (&BlobLease, Stamp)>> {
     let mut unsynced = BTreeMap::new();
     let distinct: BTreeMap<_, _> = leases
         .iter()
-        .filter(|lease| !is_verified_version_synced(lease))
         .map(|lease| ((lease.owner(), lease.blob()), lease))
         .collect();
     for lease in distinct.into_values() {
