@@ -228,6 +228,8 @@ impl Shell {
             .env("XDG_DATA_HOME", self.home.join("data"))
             .env_remove("VIRTUAL_ENV")
             .env_remove("CONDA_PREFIX")
+            // `make` sets it for its options and variables, and `run` would ask about it.
+            .env_remove("MAKEFLAGS")
             .env_remove("RUST_LOG");
         // The tests must also pass on a hot laptop that runs on battery.
         command

@@ -33,7 +33,6 @@ impl Reader {
         Self(
             Shell::new(home)
                 .with("CARGO_TARGET_DIR", "target")
-                .with("MAKEFLAGS", "")
                 .with("ARGS", ""),
         )
     }
