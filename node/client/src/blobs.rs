@@ -475,13 +475,12 @@ pub(crate) fn file_error<E: Display>(path: &Path) -> impl FnOnce(E) -> ClientErr
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
-    use std::net::TcpListener;
+    use std::net::{TcpListener, TcpStream};
 
     use super::*;
 
     /// Answers one upload, which must state its length, with the name of its body.
-    fn answer_upload(listener: &TcpListener) {
-        let (mut stream, _) = listener.accept().unwrap();
+    fn answer_upload(mut stream: TcpStream) {
         let mut reader = BufReader::new(&stream);
         let lines = reader.by_ref().lines().map(Result::unwrap);
         let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
@@ -504,13 +503,12 @@ mod tests {
         let content = vec![7; 2 * SMALL_FILE_BYTES_MAX as usize];
         let file = tempfile::NamedTempFile::new().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = ApiClient::new(&listener.local_addr().unwrap().to_string()).without_token();
+        let client = ApiClient::new(&listener.local_addr().unwrap().to_string()).with_token("any");
+        #[expect(clippy::disallowed_methods, reason = "a thread of the test")]
+        std::thread::spawn(move || listener.incoming().flatten().for_each(answer_upload));
         let upload = |on_disk: &[u8]| {
             std::fs::write(file.path(), on_disk).unwrap();
-            std::thread::scope(|scope| {
-                scope.spawn(|| answer_upload(&listener));
-                client.upload_file(BlobRef::of(&content), file.path())
-            })
+            client.upload_file(BlobRef::of(&content), file.path())
         };
 
         upload(&content).unwrap();
