@@ -19,6 +19,7 @@ use mesh30k_tests::tools::installed;
 const WINDOW: Duration = Duration::from_secs(10);
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn api_change_fails_dashboard_type_check() {
     let mut script = script("types.test.js");
     assert!(script.status().unwrap().success());
@@ -42,17 +43,20 @@ fn dashboard_works_and_survives_node_restart() {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn ledger_page_agrees_with_bills_and_balances() {
     let script = script("ledger.test.js");
     drive(script, TestMesh::start_with_open_votes(3, 3, 12));
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn console_runs_tasks_and_reviews() {
     run_with_own_mesh("console.test.js");
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn task_pages_agree_with_the_jobs_logs() {
     run_with_own_mesh("work.test.js");
 }
@@ -70,6 +74,7 @@ fn every_view_shows_a_killed_node_and_its_return_within_30_s() {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn models_page_agrees_with_the_servers_logs() {
     run_with_own_mesh("models.test.js");
 }

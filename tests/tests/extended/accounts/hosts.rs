@@ -109,6 +109,7 @@ fn pending(mesh: &mut TestMesh, user: &Requester, host: &Host) -> (Hash, Vec<Pid
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn host_key_rotation_loses_no_pending_work() {
     let home = tempfile::tempdir().unwrap();
     let mut mesh = TestMesh::start(3, 3, 12);

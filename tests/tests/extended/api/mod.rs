@@ -40,6 +40,7 @@ fn documented_openapi_matches_handlers() {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn live_node_conforms_to_openapi() {
     ask_a_node("3", "1");
 }

@@ -15,6 +15,7 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_closely, wait_until};
 const BACK_MAX: Duration = Duration::from_secs(10);
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn task_panic_is_logged_and_mesh_recovers() {
     let mut mesh = TestMesh::start(5, 4, 20);
     for (task, number) in targets(&mesh) {

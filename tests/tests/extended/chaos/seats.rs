@@ -15,6 +15,7 @@ use serde_json::Value;
 const NEW_VALIDATOR: u32 = 5;
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn new_validator_replaces_killed_founder() {
     let mut mesh = TestMesh::start_for_voting(5, 4, 8);
     let home = tempfile::tempdir().unwrap();

@@ -27,6 +27,7 @@ fn events_continue_without_another_node() {
 
 /// The kernel accepts connections for a suspended process, as it does for this listener.
 #[test]
+#[ignore = "is slow: make soak"]
 fn command_gives_up_on_a_suspended_node() {
     let home = tempfile::tempdir().unwrap();
     let suspended = TcpListener::bind("127.0.0.1:0").unwrap();

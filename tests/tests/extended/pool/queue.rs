@@ -14,6 +14,7 @@ use crate::chaos::full_disk::{RESUME_MIB, SmallDisk};
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn queued_tasks_start_in_order_after_a_kill() {
     keeps_order(12);
 }

@@ -43,6 +43,7 @@ fn result_above_the_quota_survives_a_kill_of_its_host() {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn retry_collects_a_result_whose_host_was_off_at_the_cancellation() {
     let mut ana = started("ana", "init", "lab");
     let mut ben = joined(&ana, "ben", "--native-jobs all");

@@ -117,6 +117,7 @@ fn backup_has_the_checkpoints_that_a_restored_node_has_yet_to_adopt() {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn detached_agent_keeps_its_id_while_its_checkpoint_awaits_the_restore() {
     let mut ana = Member::init("ana");
     ana.shell.run_ok("agent attach notes --manual");

@@ -170,6 +170,7 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn server_that_stops_answering_is_restarted_but_a_slow_one_is_kept() {
     let ana = Member::init("ana");
     let hub = Hub::start(&ana.shell);

@@ -20,6 +20,7 @@ fn llama_cpp_servers_share_a_host() {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn llama_cpp_follows_replaced_and_removed_models() {
     run_with_clients("replacing.py");
 }
@@ -42,6 +43,7 @@ fn twenty_clients_share_two_models_that_do_not_fit_together() {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn official_clients_ask_a_council() {
     run_with_clients("council.py");
 }

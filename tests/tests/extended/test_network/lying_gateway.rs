@@ -201,6 +201,7 @@ fn fails(output: &CommandOutput, code: i32, words: &str) {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn lies_are_refused_after_changes_of_validators_and_a_recovery_and_a_fork_stops_the_client() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();

@@ -139,6 +139,7 @@ fn restored_founder_fetches_the_newest_blocks_and_continues() {
 
 /// The server stays behind the stranger, so block sync shows the fork to neither.
 #[test]
+#[ignore = "is slow: make soak"]
 fn both_sides_name_the_fork_after_a_disk_snapshot_and_reunite() {
     let mut network = Network::launch();
     network.server = None;

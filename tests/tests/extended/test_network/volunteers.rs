@@ -74,6 +74,7 @@ fn runs_a_task(requester: &Person, host: &Person) {
 }
 
 #[test]
+#[ignore = "is slow: make soak"]
 fn newcomer_joins_and_works_while_the_founder_is_down() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();
