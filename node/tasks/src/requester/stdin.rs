@@ -33,12 +33,14 @@ use crate::services::blocking;
 
 /// The task fails unless its client begins to send within this time.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The node reads at most this far ahead of the job (backpressure).
-const WINDOW_BYTES: u64 = 16 << 20;
+/// The spool stops growing this far ahead of the job (backpressure). With the pieces that are
+/// queued or being written, the node has then read at most 16 MiB more than the job.
+const WINDOW_BYTES: u64 = 12 << 20;
 /// Maximum size of one read for a host.
 const READ_BYTES_MAX: usize = 512 << 10;
-/// Maximum number of pieces of the request that share one write.
+/// Maximum number of pieces of the request that share one write, and the size of each.
 const PIECES_MAX: usize = 64;
+const PIECE_BYTES_MAX: usize = 16 << 10;
 const DISCONNECTED: &str = "the command that was sending it has ended, or lost its connection";
 
 /// The state of a streamed stdin.
@@ -81,10 +83,12 @@ impl StdinStream {
     ) -> Result<(), Failure> {
         let (sender, mut receiver) = mpsc::channel(PIECES_MAX);
         let receive = async move {
-            while let Some(piece) = body.next().await {
-                let piece = piece.map_err(|_| Failure::incomplete(DISCONNECTED))?;
-                // This cannot fail, because the receiver outlives this future.
-                drop(sender.send(piece).await);
+            while let Some(bytes) = body.next().await {
+                let bytes = bytes.map_err(|_| Failure::incomplete(DISCONNECTED))?;
+                for piece in bytes.chunks(PIECE_BYTES_MAX) {
+                    // This cannot fail, because the receiver outlives this future.
+                    drop(sender.send(bytes.slice_ref(piece)).await);
+                }
             }
             Ok(())
         };
