@@ -1,6 +1,7 @@
 //! Quotes, orders and prices: what a host and a requester agree on before a part runs.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_agents_core::{Usage, token_price};
@@ -191,13 +192,33 @@ impl Work {
             .fold(0, usize::saturating_add)
     }
 
-    /// Estimates the size of an order for this work, without the inputs that travel in it.
+    /// Estimates the size of an order for this work, without its variables and without the inputs
+    /// that travel in it.
     pub fn order_bytes(&self) -> usize {
         // The ticket names each mount again.
         let work_bytes = borsh::object_length(self)
             .unwrap_or(usize::MAX)
+            .saturating_sub(self.variable_bytes())
             .saturating_mul(2);
         work_bytes.saturating_add(ORDER_OVERHEAD_BYTES)
+    }
+
+    /// Returns the encoded size of the environment variables.
+    pub fn variable_bytes(&self) -> usize {
+        match self {
+            Self::Job(Job { env, .. }) | Self::Native(NativeJob { env, .. }) => {
+                borsh::object_length(env).unwrap_or(usize::MAX)
+            }
+            Self::Call(_) => 0,
+        }
+    }
+
+    /// Returns the environment variables. A call has none.
+    pub const fn variables_mut(&mut self) -> Option<&mut BTreeMap<String, String>> {
+        match self {
+            Self::Job(Job { env, .. }) | Self::Native(NativeJob { env, .. }) => Some(env),
+            Self::Call(_) => None,
+        }
     }
 
     /// Returns the blob that the program reads on stdin.

@@ -39,7 +39,7 @@ use mesh30k_tasks_core::run::{
     RunAtRisk, RunEvent, RunRef, StartTimes, Status, Superseded, Watch,
 };
 use mesh30k_tasks_core::users::right::Refusal;
-use mesh30k_tasks_wire::{Delivery, RunOrder};
+use mesh30k_tasks_wire::{Delivery, RunOrder, variables};
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -134,7 +134,7 @@ impl Host {
         self: &Arc<Self>,
         peer: PeerId,
         from: &NodeRecord,
-        batch: Commands<RunOrder>,
+        mut batch: Commands<RunOrder>,
     ) -> Result<Result<Applied, Superseded>, Failure> {
         let count = batch.commands.len();
         if count > COMMANDS_MAX {
@@ -142,6 +142,7 @@ impl Host {
                 "the batch has {count} commands, but the limit is {COMMANDS_MAX}"
             )));
         }
+        variables::restore(&mut batch)?;
 
         // Check the orders concurrently and without the table's lock. Then apply the whole batch at
         // once.

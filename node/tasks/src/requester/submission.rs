@@ -369,7 +369,7 @@ pub(super) async fn lease_remaining_inputs(
             files.into_iter().chain(module).filter_map(|blob| blobs.get(me, &blob)).collect();
         for tree in trees {
             match blobs.tree(me, &tree) {
-Ok((_, tree_leases)) => leases.extend(tree_leases),
+                Ok((_, tree_leases)) => leases.extend(tree_leases),
                 Err(error) => tracing::warn!(rate_limited = true, %error, "cannot lease a resumed task's mount"),
             }
         }

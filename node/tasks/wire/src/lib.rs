@@ -12,6 +12,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod tree_edit;
+pub mod variables;
 
 use std::time::Duration;
 
@@ -309,6 +310,9 @@ pub struct RunOrder {
     pub may_restart: bool,
     /// True if a native job gets its stdin through a tunnel from the requester.
     pub streams_stdin: bool,
+    /// True if the work lacks its environment variables, because they are those of the batch's
+    /// previous order; see [`variables`].
+    pub shares_variables: bool,
 }
 
 impl RunOrder {

@@ -139,6 +139,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         is_held: false,
         may_restart: true,
         streams_stdin: false,
+        shares_variables: false,
         resume: None,
         chain: mesh30k_agents_core::CallChain {
             remaining_ms: Some(1_000),

@@ -157,5 +157,6 @@ fn order(agent: &AttachedRow, ticket: &[u8]) -> RunOrder {
         is_held: false,
         may_restart: false,
         streams_stdin: false,
+        shares_variables: false,
     }
 }

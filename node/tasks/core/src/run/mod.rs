@@ -47,7 +47,7 @@ pub use self::link::{
 };
 pub use self::protocol::{
     Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Delivery, Epoch, Report, Session,
-    StartTimes, Started, Status, Superseded, Watch,
+    StartTimes, Started, Status, Superseded, VARIABLE_BYTES_MAX, Watch,
 };
 pub use crate::order::KEEP_MS;
 

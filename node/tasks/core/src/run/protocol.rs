@@ -13,6 +13,9 @@ use crate::order::RunId;
 
 /// Maximum number of runs that one request may name.
 pub const COMMANDS_MAX: usize = 512;
+/// Maximum encoded size of the environment variables of a batch with several orders, if each order
+/// had its own copy. So a batch fits into a message even if its orders cannot share them.
+pub const VARIABLE_BYTES_MAX: usize = 704 << 10;
 
 /// Identifies one link of a requester to a host. A later link has a higher number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
@@ -175,6 +178,15 @@ impl<S> Delivery<S> {
 impl<O> Command<O> {
     /// Returns the order, if the command has one.
     pub const fn order(&self) -> Option<&O> {
+        if let Self::Order(order) | Self::Amend(order) = self {
+            Some(order)
+        } else {
+            None
+        }
+    }
+
+    /// Like [`Self::order`], for changing it.
+    pub const fn order_mut(&mut self) -> Option<&mut O> {
         if let Self::Order(order) | Self::Amend(order) = self {
             Some(order)
         } else {

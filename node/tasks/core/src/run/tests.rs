@@ -44,6 +44,7 @@ const PATIENT: Patience = Patience {
 const PLAN: Plan = Plan {
     limit: None,
     order_bytes: 1_000,
+    variable_bytes: 0,
     patience: PATIENT,
     pace: None,
     suspended_with: None,
@@ -595,4 +596,33 @@ fn drain_waits_for_a_result_until_a_requester_that_is_online_ignores_it() {
             .on_present(NODE, TimeMs(KEEP_MS / 2 + present_ms));
         assert_eq!(table.runs.at_risk().is_empty(), present_ms == UNWANTED_MS);
     }
+}
+
+#[test]
+fn batch_counts_the_variables_of_a_task_once() {
+    let first_batch = |variable_bytes, tasks: u8| {
+        let mut link = Link::<()>::new(Session(1), TimeMs(0));
+        for (part, task) in (0..IN_PROGRESS_MAX).zip((0..tasks).cycle()) {
+            let run = RunId {
+                task: Hash([task; 32]),
+                ..id(part)
+            };
+            link.order(
+                run,
+                Plan {
+                    variable_bytes,
+                    ..PLAN
+                },
+                TimeMs(0),
+            );
+        }
+        match link.next_request(TimeMs(0)) {
+            Some((Request::Commands(batch), _)) => batch.commands.len(),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(first_batch(3_000, 1), IN_PROGRESS_MAX);
+    assert_eq!(first_batch(3_000, 224), (256 << 10) / 4_000);
+    assert_eq!(first_batch(64 << 10, 1), VARIABLE_BYTES_MAX / (64 << 10));
+    assert_eq!(first_batch(800 << 10, 1), 1);
 }

@@ -124,6 +124,7 @@ impl SharedTask {
             is_held: options.together,
             may_restart: submission.spec.may_restart(),
             streams_stdin: options.streams_stdin,
+            shares_variables: false,
         };
         let origin = Origin {
             giving_way: order.giving_way(),

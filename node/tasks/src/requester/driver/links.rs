@@ -16,7 +16,7 @@ use mesh30k_tasks_core::run::{
     Applied, CallError, Changes, Commands, Link, Plan, Request, RunCommand, Session, StartTimes,
     Superseded, Surroundings, View, Watch,
 };
-use mesh30k_tasks_wire::{Delivery, RunOrder};
+use mesh30k_tasks_wire::{Delivery, RunOrder, variables};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -218,10 +218,9 @@ impl Context {
         if host == self.services.me() {
             return Answer::Applied(Ok(self.host.apply_own(batch)));
         }
-        Answer::Applied(
-            self.call_within(host, batch.map(|_, (order, _)| order), timeout)
-                .await,
-        )
+        let mut batch = batch.map(|_, (order, _)| order);
+        variables::share(&mut batch);
+        Answer::Applied(self.call_within(host, batch, timeout).await)
     }
 
     async fn send_watch(self: Arc<Self>, host: NodeId, watch: Watch, timeout: Duration) -> Answer {

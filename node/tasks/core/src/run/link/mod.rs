@@ -17,7 +17,7 @@ use self::run::{Contact, RemoteRun, RunIntent, State};
 pub use self::run::{Outcome, Phase, View};
 use super::protocol::{
     Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Epoch, Session, StartTimes,
-    Superseded, Watch,
+    Superseded, VARIABLE_BYTES_MAX, Watch,
 };
 use crate::order::RunId;
 
@@ -496,20 +496,30 @@ impl<D: Clone> Link<D> {
         let mut ids: Vec<RunId> = others.map(|(id, _)| *id).take(COMMANDS_MAX).collect();
 
         let mut batch_bytes = 0_usize;
+        let mut unshared_bytes = 0_usize;
+        let mut last_task = None;
         for (id, _) in self
             .outbox
             .iter()
             .filter(|(_, command)| command.order().is_some())
         {
-            let is_first = batch_bytes == 0;
-            let order_bytes = self.runs.get(id).map_or(0, |run| run.plan.order_bytes);
+            let (order_bytes, variable_bytes) = self.runs.get(id).map_or((0, 0), |run| {
+                (run.plan.order_bytes, run.plan.variable_bytes)
+            });
+            // The parts of a task normally have the same variables, which then travel once.
+            if last_task != Some(id.task) {
+                batch_bytes = batch_bytes.saturating_add(variable_bytes);
+            }
             batch_bytes = batch_bytes.saturating_add(order_bytes.max(1));
-            if ids.len() >= COMMANDS_MAX
-                || !is_first && batch_bytes > self.commands.bytes_max() as usize
-            {
+            unshared_bytes = unshared_bytes.saturating_add(variable_bytes);
+
+            let is_too_large = batch_bytes > self.commands.bytes_max() as usize
+                || unshared_bytes > VARIABLE_BYTES_MAX;
+            if ids.len() >= COMMANDS_MAX || last_task.is_some() && is_too_large {
                 break;
             }
             ids.push(*id);
+            last_task = Some(id.task);
         }
 
         let commands: Vec<_> = ids

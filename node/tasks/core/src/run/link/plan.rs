@@ -32,8 +32,10 @@ const FUEL_PER_MS_MIN: u64 = 100_000;
 pub struct Plan {
     /// The highest price that the requester pays. `None` for a free run.
     pub limit: Option<Uftns>,
-    /// About the encoded size of the order.
+    /// About the encoded size of the order, without its environment variables.
     pub order_bytes: usize,
+    /// The encoded size of those. The orders of a batch share them if they are equal.
+    pub variable_bytes: usize,
     pub patience: Patience,
     /// `None` if the run may take any time.
     pub pace: Option<Pace>,
@@ -132,6 +134,7 @@ impl Plan {
         Self {
             limit,
             order_bytes: work.order_bytes(),
+            variable_bytes: work.variable_bytes(),
             patience: Patience {
                 base_ms,
                 on_silence,
