@@ -148,7 +148,7 @@ rules! {
     /// Request that a validator check a receipt. It also counts as a task request.
     TASK_ATTEST = on_lane(lanes::TASK, "task: attest", Member, (6, 1), "running one job for about ten seconds, one at a time for all senders");
     /// Calls to language models, reads of their answers, and bills.
-    MODEL = on_lane(lanes::MODEL, "model", lanes::MODEL.from(), (600_000, 256), "queueing one call, sending 256 KiB of an answer, or signing one receipt");
+    MODEL = on_lane(lanes::MODEL, "model", lanes::MODEL.from(), (600_000, 256), "queueing one call, sending about 1 MiB of an answer, or signing one receipt");
     /// A tunnel to a member that holds part of a model. llama.cpp opens many in turn while it
     /// loads.
     RPC = on_lane(lanes::RPC, "rpc", lanes::RPC.from(), (60_000, 64), "in a private mesh, one byte stream to the model service, or to an `rpc-server` that runs for the sender");

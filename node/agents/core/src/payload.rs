@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 /// A control character takes six bytes in JSON, so 2 MiB of text can exceed the API's 4 MiB limit
 /// on a body. Such text is sent as Base64 instead, which takes at most 2.7 MiB.
 const ESCAPED_BYTES_MAX: usize = 3 << 20;
+const CONTROL_BYTES: usize = 6;
 
 /// The two fields of a payload do not describe any bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +28,7 @@ pub enum PayloadError {
 /// Returns the text field and the Base64 field for `bytes`. Exactly one of them is set.
 pub fn to_fields(bytes: Vec<u8>) -> (Option<String>, Option<String>) {
     match String::from_utf8(bytes) {
-        Ok(text) if escaped_bytes(&text) <= ESCAPED_BYTES_MAX => (Some(text), None),
+        Ok(text) if fits_escaped(&text) => (Some(text), None),
         Ok(text) => (None, Some(STANDARD.encode(text))),
         Err(error) => (None, Some(STANDARD.encode(error.as_bytes()))),
     }
@@ -51,14 +52,15 @@ pub fn from_fields(
     }
 }
 
-/// Returns an upper bound on the length of `text` in a JSON string.
-fn escaped_bytes(text: &str) -> usize {
+/// Returns whether `text` certainly takes at most [`ESCAPED_BYTES_MAX`] in a JSON string.
+fn fits_escaped(text: &str) -> bool {
     let width = |byte: u8| match byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
-        0..0x20 => 6,
+        0..0x20 => CONTROL_BYTES,
         _ => 1,
     };
-    text.bytes().map(width).fold(0, usize::saturating_add)
+    text.len() <= ESCAPED_BYTES_MAX / CONTROL_BYTES
+        || text.bytes().map(width).fold(0, usize::saturating_add) <= ESCAPED_BYTES_MAX
 }
 
 #[cfg(test)]

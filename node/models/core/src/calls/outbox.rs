@@ -1,17 +1,21 @@
 //! Credit-based flow control for one answer.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use mesh30k_agents_core::Usage;
 use mesh30k_ledger::types::TimeMs;
 
-use super::Tab;
+use super::{Tab, next_piece_bytes};
 
 /// Maximum number of generated tokens of one answer that a host delivers before they are paid.
 pub const CREDIT_TOKENS: u32 = 512;
 /// A chunk is split into pieces of at most this many tokens and bytes.
 pub const PIECE_TOKENS_MAX: u32 = 64;
 const PIECE_BYTES_MAX: usize = 128 << 10;
+/// A batch is sized to take this fraction of the time of an upload's piece, because it shares its
+/// connection with the streams of other answers.
+const BATCH_TIME_DIVISOR: u64 = 4;
 
 /// The part of an answer that the requester has not read yet.
 #[derive(Debug, Default)]
@@ -25,6 +29,8 @@ pub struct Outbox {
     /// its end.
     unpaid: VecDeque<(u64, u32)>,
     paid_tokens: u32,
+    /// The size and the time of the last batch.
+    last_batch: Option<(usize, TimeMs)>,
 }
 
 impl Outbox {
@@ -65,9 +71,9 @@ impl Outbox {
         self.bytes = self.bytes.saturating_add(chunk.len());
     }
 
-    /// Removes the next bytes, at most 256 KiB, and charges their tokens to `tab`. Returns `None`
-    /// if there are none, if they go beyond `tokens_max` generated tokens, or if `is_priced` is set
-    /// and a payment is due.
+    /// Removes the next batch of bytes, and charges their tokens to `tab`. Returns `None` if there
+    /// are none, if they go beyond `tokens_max` generated tokens, or if `is_priced` is set and a
+    /// payment is due.
     pub fn take(
         &mut self,
         tab: &mut Tab,
@@ -87,11 +93,10 @@ impl Outbox {
         }
         .min(tokens_max);
 
+        let full_bytes = self.full_batch_bytes(now);
         let mut taken = None::<Vec<u8>>;
         let before = self.delivered;
-        while taken
-            .as_ref()
-            .is_none_or(|bytes| bytes.len() < PIECE_BYTES_MAX)
+        while taken.as_ref().is_none_or(|bytes| bytes.len() < full_bytes)
             && let Some((piece, usage)) = self
                 .pieces
                 .pop_front_if(|(_, usage)| usage.completion_tokens <= limit)
@@ -106,7 +111,20 @@ impl Outbox {
             self.unpaid
                 .push_back((total, self.delivered.completion_tokens));
         }
+        if let Some(bytes) = &taken {
+            self.last_batch = Some((bytes.len(), now));
+        }
         taken
+    }
+
+    /// Returns the size from which a batch takes no further piece. Each batch costs a round trip,
+    /// so it grows for as long as the requester comes back quickly, up to 1 MiB.
+    fn full_batch_bytes(&self, now: TimeMs) -> usize {
+        let Some((bytes, taken_at)) = self.last_batch else {
+            return PIECE_BYTES_MAX;
+        };
+        let took_ms = now.since_ms(taken_at).saturating_mul(BATCH_TIME_DIVISOR);
+        next_piece_bytes(bytes, Duration::from_millis(took_ms)).max(PIECE_BYTES_MAX)
     }
 
     /// Ends the answer early: discards what is unread, and charges for the prompt if any token was
@@ -145,6 +163,30 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    /// Returns how many reads an answer of 8 MiB takes, and the longest time of one.
+    fn reads(round_trip_ms: u64, bytes_per_ms: u64) -> (u32, u64) {
+        let mut outbox = Outbox::default();
+        outbox.push(&vec![0; 8 << 20], Usage::default());
+        let mut now = TimeMs(0);
+        let mut count = 0_u32;
+        let mut longest_ms = 0;
+        while let Some(bytes) = outbox.take(&mut Tab::default(), false, u32::MAX, now) {
+            let transfer_ms = (bytes.len() as u64).div_ceil(bytes_per_ms);
+            let took_ms = round_trip_ms.saturating_add(transfer_ms);
+            now = now.plus_ms(took_ms);
+            count = count.saturating_add(1);
+            longest_ms = longest_ms.max(took_ms);
+        }
+        (count, longest_ms)
+    }
+
+    #[test]
+    fn batches_grow_on_a_fast_link_and_stay_small_on_a_slow_one() {
+        let (count, longest_ms) = reads(80, 12_500);
+        assert!(count <= 10 && longest_ms <= 300, "{count} {longest_ms}");
+        assert_eq!(reads(80, 128), (64, 1_104));
+    }
 
     proptest! {
         /// One byte stands for one token, so the bytes that the requester holds show what it has

@@ -70,8 +70,11 @@ impl Call {
     }
 
     /// Returns what the answer takes from the host's memory budget. A small one takes nothing.
-    pub(super) const fn large_answer_bytes(&self) -> usize {
-        let bytes = self.draft_bytes + self.outbox.bytes();
+    pub(super) fn large_answer_bytes(&self) -> usize {
+        // The last batch is kept, and only that of a large answer grows beyond two pieces.
+        let last_bytes = self.last.as_ref().map_or(0, |(_, batch)| batch.bytes.len());
+        let grown_bytes = last_bytes.saturating_sub(2 * SMALL_ANSWER_BYTES);
+        let bytes = self.draft_bytes + self.outbox.bytes() + grown_bytes;
         if bytes > SMALL_ANSWER_BYTES { bytes } else { 0 }
     }
 
