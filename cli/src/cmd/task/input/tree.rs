@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_client::ApiClient;
@@ -125,7 +126,7 @@ pub(crate) struct Mounts {
     root: Root,
     decisions: Decisions,
     /// The files, by the directory at which they appear. A later layer wins over an earlier one.
-    layers: Vec<(String, LocalTree)>,
+    layers: Vec<(String, Arc<LocalTree>)>,
     /// What is not sent, by its path in the job.
     withheld: BTreeMap<PathBuf, Omitted>,
     /// The canonical paths of `--mount` and `--send`.
@@ -172,10 +173,10 @@ impl Mounts {
             };
             let manifest = Manifest::read(&root.top, Scope::Project, decisions, &selection)?;
             mounts.withhold("", &root.top, &manifest);
-            mounts.layers.push((String::new(), manifest.sent));
+            mounts.add_layer("", manifest.sent);
         } else if Kind::JOBS.contains(&kind) && !decisions.approved.is_empty() {
             let manifest = Manifest::read(&root.top, Scope::Current, decisions, &selection)?;
-            mounts.layers.push((String::new(), manifest.sent));
+            mounts.add_layer("", manifest.sent);
         }
 
         for arg in args {
@@ -216,7 +217,7 @@ impl Mounts {
                 refuse_omissions(local, &manifest, |reason| *reason == Reason::Secret)?;
             }
             self.withhold(&place, &canonical, &manifest);
-            self.layers.push((place, manifest.sent));
+            self.add_layer(&place, manifest.sent);
             return Ok(());
         }
 
@@ -231,8 +232,12 @@ impl Mounts {
         }
         let (parent, name) = place.rsplit_once('/').unwrap_or(("", &place));
         let file = BTreeMap::from([(name.to_owned(), LocalEntry::File(local.clone()))]);
-        self.layers.push((parent.to_owned(), file));
+        self.add_layer(parent, file);
         Ok(())
+    }
+
+    fn add_layer(&mut self, dir: &str, files: LocalTree) {
+        self.layers.push((dir.to_owned(), Arc::new(files)));
     }
 
     fn replaces(&self, path: &Path) -> bool {
@@ -282,13 +287,8 @@ impl Mounts {
         let is_there =
             self.merged().contains_key(&name) || self.withheld.contains_key(Path::new(&name));
         if may_be_used && !name.is_empty() && !is_there {
-            self.layers.insert(
-                0,
-                (
-                    String::new(),
-                    [(name, LocalEntry::Directory { modified_ns: None })].into(),
-                ),
-            );
+            let dir = LocalTree::from([(name, LocalEntry::Directory { modified_ns: None })]);
+            self.layers.insert(0, (String::new(), Arc::new(dir)));
         }
     }
 
@@ -299,7 +299,7 @@ impl Mounts {
         };
         self.withheld.retain(|path, _| !path.starts_with(name));
         if let Some((_, project)) = self.layers.first_mut() {
-            project.retain(|path, _| !Path::new(path).starts_with(name));
+            Arc::make_mut(project).retain(|path, _| !Path::new(path).starts_with(name));
         }
     }
 
@@ -328,7 +328,7 @@ impl Mounts {
 
         let paths = added.keys().cloned().collect();
         if !added.is_empty() {
-            self.layers.push((String::new(), added));
+            self.add_layer("", added);
         }
         paths
     }
@@ -400,12 +400,12 @@ impl Mounts {
     }
 
     /// Returns all layers as one tree.
-    pub(crate) fn merged(&self) -> LocalTree {
-        // Most projects have one layer, and cloning a map is much faster than building it.
+    pub(crate) fn merged(&self) -> Arc<LocalTree> {
+        // Most projects have one layer.
         if let [(dir, files)] = self.layers.as_slice()
             && dir.is_empty()
         {
-            return files.clone();
+            return Arc::clone(files);
         }
 
         let mut merged = LocalTree::new();
@@ -424,7 +424,7 @@ impl Mounts {
                     .map(|(name, entry)| (format!("{prefix}{name}"), entry.clone())),
             );
         }
-        merged
+        Arc::new(merged)
     }
 }
 

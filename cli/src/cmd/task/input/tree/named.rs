@@ -93,7 +93,7 @@ impl Mounts {
         }
 
         if !named.is_empty() {
-            self.layers.push((String::new(), named));
+            self.add_layer("", named);
         }
         Ok(notices)
     }

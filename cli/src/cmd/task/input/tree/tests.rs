@@ -40,7 +40,7 @@ fn add_named(mounts: &mut Mounts, kind: Kind, args: &[&str]) -> Result<String> {
 /// Returns the paths that are sent, and those of the placeholders.
 fn listed(mounts: &Mounts) -> [String; 2] {
     [
-        Vec::from_iter(mounts.merged().into_keys()).join(" "),
+        Vec::from_iter(mounts.merged().keys().cloned()).join(" "),
         Vec::from_iter(mounts.placeholders().unwrap().0.into_keys()).join(" "),
     ]
 }
