@@ -333,20 +333,46 @@ impl Launch {
 
     /// Returns whether this program may run in the sandbox that was built for `first`.
     pub(crate) fn can_follow(&self, first: &Self) -> bool {
-        self.task.is_some()
-            && self.task == first.task
+        self.task == first.task && self.needs_same_sandbox(first)
+    }
+
+    /// Returns whether this program may use a sandbox that was built like that of `model`, and in
+    /// which nothing has run.
+    pub(crate) fn can_use_spare(&self, model: &Self) -> bool {
+        self.needs_same_sandbox(model)
+            && self.dir == model.dir
+            && self.project == model.project
+            && self.is_held == model.is_held
+    }
+
+    /// Returns whether its sandbox may be built a moment before it is needed. That must expose only
+    /// the system's directories, because the host's owner may replace any other path meanwhile.
+    pub(crate) fn allows_spare(&self) -> bool {
+        let access = &self.access;
+        self.confinement == Confinement::Bubblewrap
             && self.connectivity.is_none()
-            && first.connectivity.is_none()
-            && self.confinement == first.confinement
-            && self.wanted_dir == first.wanted_dir
-            && self.outputs == first.outputs
-            && self.access == first.access
-            && self.links == first.links
-            && self.image == first.image
-            && self.environment_inode == first.environment_inode
-            && self.limits.cpus == first.limits.cpus
-            && self.limits.memory_bytes == first.limits.memory_bytes
-            && self.is_foreign == first.is_foreign
+            && self.image.is_none()
+            && self.links.is_empty()
+            && !access.has_network
+            && access.readable.is_empty()
+            && access.writable.is_empty()
+            && access.devices.is_empty()
+    }
+
+    fn needs_same_sandbox(&self, other: &Self) -> bool {
+        self.task.is_some()
+            && self.connectivity.is_none()
+            && other.connectivity.is_none()
+            && self.confinement == other.confinement
+            && self.wanted_dir == other.wanted_dir
+            && self.outputs == other.outputs
+            && self.access == other.access
+            && self.links == other.links
+            && self.image == other.image
+            && self.environment_inode == other.environment_inode
+            && self.limits.cpus == other.limits.cpus
+            && self.limits.memory_bytes == other.limits.memory_bytes
+            && self.is_foreign == other.is_foreign
     }
 }
 

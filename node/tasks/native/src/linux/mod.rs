@@ -29,10 +29,10 @@ mod supervisor;
 mod sys;
 mod user;
 
-use std::fmt;
 use std::io::{self, Write as _};
+use std::{fmt, mem};
 
-use mesh30k_ledger::types::visible;
+use mesh30k_ledger::types::{Hash, visible};
 use rustix::fs::Mode;
 use rustix::process::{self, Resource, Rlimit};
 
@@ -78,13 +78,15 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
     // At most one of these is set.
     let mut idle: Option<Sandbox> = None;
     let mut kept: Option<Workspace> = None;
+    // The task of the last part, if that was its first one.
+    let mut begun: Option<Hash> = None;
     loop {
         if idle.is_some() && !sys::is_readable(&channel.requests, SANDBOX_IDLE_TIMEOUT)? {
             kept = idle.take().and_then(end);
         }
         let Some(request) = channel.receive()? else {
-            check_removed(idle.map_or(Ok(()), Sandbox::remove));
-            check_removed(kept.map_or(Ok(()), Workspace::remove));
+            or_warn(idle.map_or(Ok(()), Sandbox::remove));
+            or_warn(kept.map_or(Ok(()), Workspace::remove));
             return Ok(());
         };
 
@@ -99,7 +101,7 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
             }
             Request::Run(launch) => {
                 channel.start_part();
-                if let Some(sandbox) = idle.take_if(|sandbox| !sandbox.can_run(&launch)) {
+                if let Some(sandbox) = idle.take_if(|sandbox| !sandbox.admit(&launch)) {
                     kept = end(sandbox);
                 }
                 let sandbox = match idle.take() {
@@ -115,7 +117,7 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
                         } else if outcome.is_ok() {
                             kept = end(sandbox);
                         } else {
-                            check_removed(sandbox.remove());
+                            or_warn(sandbox.remove());
                         }
                         outcome
                     }
@@ -127,6 +129,16 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
                     channel.send(&Reply::Keeps(footprint))?;
                 }
                 channel.send(&Reply::Ended(outcome))?;
+
+                // The helper does not know whether this task has more parts. If the previous one had
+                // none, it expects another task. A wrong guess delays one part by one sandbox.
+                let previous = mem::replace(&mut begun, launch.task.filter(|_| launch.part == 0));
+                if previous.zip(begun).is_some_and(|(old, new)| old != new)
+                    && let Some(used) = idle.take_if(|sandbox| sandbox.is_replaceable())
+                {
+                    kept = end(used);
+                    idle = or_warn(Sandbox::spare(&launch, &mut kept, &mut host));
+                }
             }
             // The other requests were meant for a part that has ended.
             _ => {}
@@ -135,18 +147,17 @@ pub(crate) unsafe fn serve() -> io::Result<()> {
 }
 
 fn end(sandbox: Sandbox) -> Option<Workspace> {
-    sandbox.end().unwrap_or_else(|error| {
-        check_removed(Err(error));
-        None
-    })
+    or_warn(sandbox.end())
 }
 
-fn check_removed(removed: io::Result<()>) {
-    if let Err(error) = removed {
+/// Reports a failure that no part waits for.
+fn or_warn<T: Default>(result: io::Result<T>) -> T {
+    result.unwrap_or_else(|error| {
         warn(format_args!(
-            "cannot remove the directory of a sandbox: {error}"
+            "cannot remove or create the directory of a sandbox: {error}"
         ));
-    }
+        T::default()
+    })
 }
 
 fn become_reaper() -> io::Result<()> {

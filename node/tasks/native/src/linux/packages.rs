@@ -2,31 +2,25 @@
 //! gets a `sitecustomize` module, which fails the part if it imports a package that was not.
 
 use std::borrow::Cow;
-use std::fs;
-use std::io::{self, Write as _};
 
 use super::files::workspace::Workspace;
 use super::spawn::home_and_scratch;
 use crate::environment::{R_LIBRARIES_VARIABLE, UNSENT_VARIABLE};
 use crate::protocol::Launch;
 
-const GUARD: &str = include_str!("packages.py");
+pub(super) const GUARD: &str = include_str!("packages.py");
 /// The guard's directory in the job's `$TMPDIR`, and the file that it creates there when it refuses.
-const GUARD_DIR: &str = ".tmp-python";
+pub(super) const GUARD_DIR: &str = ".tmp-python";
 const REFUSED: &str = ".tmp-python-refused";
 
-/// Writes the guard if the part needs it, and returns `launch` with the search paths of Python and R.
-/// No process of the job may be running.
-pub(super) fn prepare<'a>(
-    launch: &'a Launch,
-    workspace: &Workspace,
-) -> io::Result<Cow<'a, Launch>> {
-    let mut prepared = Cow::Borrowed(launch);
-    if launch.env.contains_key(UNSENT_VARIABLE) {
-        let dir = workspace.dir.scratch().join(GUARD_DIR);
-        fs::create_dir(&dir)?;
-        fs::File::create_new(dir.join("sitecustomize.py"))?.write_all(GUARD.as_bytes())?;
+pub(super) fn needs_guard(launch: &Launch) -> bool {
+    launch.env.contains_key(UNSENT_VARIABLE)
+}
 
+/// Returns `launch` with the search paths of Python and R.
+pub(super) fn prepare<'a>(launch: &'a Launch, workspace: &Workspace) -> Cow<'a, Launch> {
+    let mut prepared = Cow::Borrowed(launch);
+    if needs_guard(launch) {
         let [_, scratch] = home_and_scratch(launch, workspace);
         let seen_as = scratch.join(GUARD_DIR);
         let paths = match launch.env.get("PYTHONPATH") {
@@ -45,11 +39,11 @@ pub(super) fn prepare<'a>(
         let env = &mut prepared.to_mut().env;
         env.insert("R_LIBS_USER".to_owned(), paths.join(":"));
     }
-    Ok(prepared)
+    prepared
 }
 
 /// Returns whether the guard has refused an import. A shell or the program may have ignored that.
 pub(super) fn has_refused(launch: &Launch, workspace: &Workspace) -> bool {
     let marker = || workspace.dir.scratch().join(REFUSED).symlink_metadata();
-    launch.env.contains_key(UNSENT_VARIABLE) && marker().is_ok()
+    needs_guard(launch) && marker().is_ok()
 }

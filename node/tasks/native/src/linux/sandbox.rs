@@ -12,6 +12,9 @@
 //! | System V IPC, message queues, keys and file flags | The seccomp filter does not let a job create them. |
 //!
 //! Nothing but the unchanged inputs of a project outlives the task.
+//!
+//! Separate short tasks, as from a shell loop, cannot share a sandbox. Instead, the helper builds a
+//! *spare* while it waits for the next one.
 
 use std::io;
 use std::os::unix::fs::lchown;
@@ -59,8 +62,10 @@ impl Host {
 }
 
 pub(super) struct Sandbox {
-    /// The part for which it was built.
+    /// The part for which it was built. A spare has the part on which it is modelled.
     first: Launch,
+    /// True until a spare gets its task.
+    is_spare: bool,
     workspace: Workspace,
     init: Option<Init>,
     attempts: Attempts,
@@ -75,8 +80,36 @@ pub(super) struct Sandbox {
 impl Sandbox {
     /// Uses the files that an earlier task has left in `kept`, or else removes them.
     pub(super) fn create(launch: &Launch, kept: &mut Option<Workspace>) -> io::Result<Self> {
+        Self::inheriting(launch, kept, |workspace| {
+            workspace.begin_task(launch) && workspace.check_inherited()
+        })
+    }
+
+    /// Builds a spare for a task like that of `model`. After a failure, `kept` has what is left of
+    /// the files.
+    pub(super) fn spare(
+        model: &Launch,
+        kept: &mut Option<Workspace>,
+        host: &mut Host,
+    ) -> io::Result<Option<Self>> {
+        let mut spare = Self::inheriting(model, kept, |workspace| workspace.begin_task(model))?;
+        spare.is_spare = true;
+        // The next task meets the same failure, and reports it.
+        let Ok(init) = spare.start_init(model, host, None) else {
+            *kept = spare.end()?;
+            return Ok(None);
+        };
+        spare.init = Some(init);
+        Ok(Some(spare))
+    }
+
+    fn inheriting(
+        launch: &Launch,
+        kept: &mut Option<Workspace>,
+        is_usable: impl FnOnce(&mut Workspace) -> bool,
+    ) -> io::Result<Self> {
         let ranking = Ranking::open(&launch.dir)?;
-        let workspace = match kept.take_if(|workspace| workspace.begin_task(launch)) {
+        let workspace = match kept.take_if(is_usable) {
             Some(workspace) => workspace,
             None => {
                 kept.take().map_or(Ok(()), Workspace::remove)?;
@@ -85,6 +118,7 @@ impl Sandbox {
         };
         Ok(Self {
             first: launch.clone(),
+            is_spare: false,
             workspace,
             init: None,
             attempts: Attempts::default(),
@@ -95,8 +129,22 @@ impl Sandbox {
         })
     }
 
-    pub(super) fn can_run(&self, launch: &Launch) -> bool {
-        launch.can_follow(&self.first)
+    /// Returns whether the part may run here. If so, a spare now belongs to its task.
+    pub(super) fn admit(&mut self, launch: &Launch) -> bool {
+        if !self.is_spare {
+            return launch.can_follow(&self.first);
+        }
+        if !launch.can_use_spare(&self.first) || !self.workspace.check_inherited() {
+            return false;
+        }
+        self.first = launch.clone();
+        self.is_spare = false;
+        true
+    }
+
+    /// Returns whether it is worth ending this sandbox early, to build a spare in its place.
+    pub(super) fn is_replaceable(&self) -> bool {
+        self.first.allows_spare() && self.workspace.is_cheap_to_end()
     }
 
     /// Runs one part. Call [`Self::reset`] afterwards, and [`Self::end`] if that fails.
@@ -118,24 +166,14 @@ impl Sandbox {
         let init = match &mut self.init {
             Some(init) => init,
             None => {
-                let exposure = Exposure::of(
-                    &launch.access,
-                    launch.confinement,
-                    self.workspace.owner,
-                    &mut host.secrets,
-                )?
-                .with_data_set_links(launch);
-                let misplaced = place_work_dir(launch, &exposure, &mut self.workspace);
-                self.warnings.extend(misplaced);
-                let init = start_init(launch, &exposure, &mut self.workspace, host, channel)?;
-                self.attempts = Attempts::watch(launch, init.pid);
+                let init = self.start_init(launch, host, Some(&mut *channel))?;
                 self.init.insert(init)
             }
         };
 
         let workspace = &mut self.workspace;
         workspace.fill(launch, channel)?;
-        let prepared = packages::prepare(launch, workspace)?;
+        let prepared = packages::prepare(launch, workspace);
         let meter = workspace.meter(launch)?;
         let log = |stream| Log::new(launch, stream, workspace.owner);
         let mut logs = [log(LogStream::Stdout)?, log(LogStream::Stderr)?];
@@ -254,6 +292,40 @@ impl Sandbox {
         self.workspace.remove()
     }
 
+    fn start_init(
+        &mut self,
+        launch: &Launch,
+        host: &mut Host,
+        channel: Option<&mut Channel>,
+    ) -> Result<Init, Failure> {
+        let workspace = &mut self.workspace;
+        let exposure = Exposure::of(
+            &launch.access,
+            launch.confinement,
+            workspace.owner,
+            &mut host.secrets,
+        )?
+        .with_data_set_links(launch);
+        self.warnings = Vec::from_iter(place_work_dir(launch, &exposure, workspace));
+
+        processes::check_support()?;
+        if launch.is_foreign && !launch.is_held {
+            cpu::lower_session(getpid().as_raw_pid());
+        }
+        if let Some(id) = workspace.owner {
+            hand_over_writable(launch, &exposure, id)?;
+        }
+        if let Some(ImageUse::Unpack { root, .. }) = &launch.image {
+            image::create_root(root, workspace.owner)?;
+        }
+
+        workspace.remove_mount_points()?;
+        let init = Init::start(launch, workspace, &exposure, host.descriptors, channel)?;
+        workspace.adopt_mount_points()?;
+        self.attempts = Attempts::watch(launch, init.pid);
+        Ok(init)
+    }
+
     fn end_init(&mut self) -> io::Result<()> {
         // A start that has failed may have left processes too.
         self.init
@@ -312,38 +384,18 @@ fn place_work_dir(
     }
 }
 
-fn start_init(
-    launch: &Launch,
-    exposure: &Exposure,
-    workspace: &mut Workspace,
-    host: &Host,
-    channel: &mut Channel,
-) -> Result<Init, Failure> {
-    processes::check_support()?;
-    if launch.is_foreign && !launch.is_held {
-        cpu::lower_session(getpid().as_raw_pid());
-    }
-
-    if let Some(id) = workspace.owner {
-        for path in exposure.paths(Rule::Write) {
-            // Another job may be running in a cache, so root must not walk it. Only jobs have
-            // written there.
-            if launch.is_linked(path) {
-                lchown(path, Some(id), Some(id))
-            } else {
-                user::hand_over(path, id)
-            }?;
+/// Gives the job's own user the directories to which it may write.
+fn hand_over_writable(launch: &Launch, exposure: &Exposure, id: u32) -> io::Result<()> {
+    for path in exposure.paths(Rule::Write) {
+        // Another job may be running in a cache, so root must not walk it. Only jobs have written
+        // there.
+        if launch.is_linked(path) {
+            lchown(path, Some(id), Some(id))?;
+        } else {
+            user::hand_over(path, id)?;
         }
     }
-
-    if let Some(ImageUse::Unpack { root, .. }) = &launch.image {
-        image::create_root(root, workspace.owner)?;
-    }
-
-    workspace.remove_mount_points()?;
-    let init = Init::start(launch, workspace, exposure, host.descriptors, channel)?;
-    workspace.adopt_mount_points()?;
-    Ok(init)
+    Ok(())
 }
 
 /// Waits while the part is suspended. Fails if its program must not start at all.

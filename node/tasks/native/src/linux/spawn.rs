@@ -116,14 +116,14 @@ pub(super) fn tasks_max(launch: &Launch) -> u32 {
 
 impl Init {
     /// Builds the confinement, and waits until init is ready in it. The helper must have no other
-    /// child.
+    /// child. Without a `channel`, no part is waiting, so nothing can cancel this.
     #[expect(unsafe_code, reason = "it forks")]
     pub(super) fn start(
         launch: &Launch,
         workspace: &Workspace,
         exposure: &Exposure,
         descriptors: Rlimit,
-        channel: &mut Channel,
+        channel: Option<&mut Channel>,
     ) -> Result<Self, Failure> {
         let explain = |error: io::Error| match error.kind() {
             // Report a transient fault as a failure, so that it does not select a weaker
@@ -191,7 +191,9 @@ impl Init {
             unsafe { init::main(&setup, &theirs) }
         };
         drop(theirs);
-        if let Err(stopped) = wait_for_report(&link, channel) {
+        if let Some(channel) = channel
+            && let Err(stopped) = wait_for_report(&link, channel)
+        {
             processes::kill_all()?;
             return Err(stopped);
         }

@@ -112,6 +112,14 @@ impl Host {
         host
     }
 
+    /// Returns a host whose jobs read only the system's directories, so that it builds spares.
+    pub(crate) fn with_spares(user: Option<u32>) -> Self {
+        let mut host = Self::new(Confinement::Bubblewrap, user);
+        host.settings.extra_paths.clear();
+        host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
+        host
+    }
+
     /// Jobs can read `opt/`, except for the node's directory in it.
     pub(crate) fn new(confinement: Confinement, user: Option<u32>) -> Self {
         println!("{confinement}, user {user:?}");

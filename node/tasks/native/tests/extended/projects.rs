@@ -256,3 +256,20 @@ async fn edit_of_a_large_file_writes_only_its_blocks() {
         "{written:?}"
     );
 }
+
+#[tokio::test]
+async fn file_that_changes_while_a_spare_waits_is_restored() {
+    let host = Host::with_spares(None);
+    let read = async || host.succeed(task(&host, 0, "cat stable").0).await.stdout;
+    for _ in 0..4 {
+        assert_eq!(read().await, "stable");
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        for dir in fs::read_dir(host.settings.dir.join("parts")).unwrap() {
+            // A host without reliable change times keeps no file.
+            let kept = dir.unwrap().path().join("work/stable");
+            if kept.exists() {
+                fs::write(kept, "edited").unwrap();
+            }
+        }
+    }
+}

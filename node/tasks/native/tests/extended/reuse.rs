@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use mesh30k_ledger::types::Hash;
+use mesh30k_native::environment::UNSENT_VARIABLE;
 use mesh30k_native::{Confinement, NativeRun};
 
-use crate::host::{Host, test_as_each_user};
+use crate::host::{Host, NOBODY, is_root, test_as_each_user};
 
 /// Prints the ID and the start time of init, which identify a sandbox's processes.
 const IDENTITY: &str = "cut -d ' ' -f 1,22 /proc/$PPID/stat; readlink /proc/self/ns/pid";
@@ -93,6 +94,87 @@ async fn second_part_finds_nothing_of_the_first(user: Option<u32>) {
                 "no reuse after {script}"
             );
         }
+    }
+}
+
+/// Gives a part a task of its own.
+fn alone(mut run: NativeRun) -> NativeRun {
+    run.task = Hash::of(run.output.as_os_str().as_encoded_bytes());
+    run
+}
+
+test_as_each_user!(separate_tasks_get_unused_sandboxes);
+async fn separate_tasks_get_unused_sandboxes(user: Option<u32>) {
+    let host = Host::with_spares(user);
+    let survey = || host.succeed(alone(part(&host, r#"python3 -Sc "$SURVEY" 2>&1"#)));
+    let fresh = survey().await;
+    for script in TRACES.iter().chain(LASTING_TRACES) {
+        let first = host.succeed(alone(part(&host, script))).await;
+        let second = survey().await;
+        assert_eq!(second.stdout, fresh.stdout, "after {script}");
+        assert!(
+            !first.stderr.starts_with(&second.stderr),
+            "reuse after {script}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn sandbox_of_a_separate_task_is_built_before_it_arrives() {
+    let host = Host::with_spares(None);
+    let ticks = |text: &str| text.trim().replace('.', "").parse::<u64>().unwrap();
+    let has_spare = async |memory_bytes| {
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        let uptime = fs::read_to_string("/proc/uptime").unwrap();
+        let mut run = alone(host.shell("cut -d ' ' -f 22 /proc/1/stat"));
+        run.grant.memory_bytes = memory_bytes;
+        ticks(&host.succeed(run).await.stdout) + 1 < ticks(uptime.split(' ').next().unwrap())
+    };
+
+    // A busy machine may be late with any one spare.
+    let mut attempts = 0;
+    while !has_spare(512 << 20).await {
+        attempts += 1;
+        assert!(attempts < 50);
+    }
+    assert!(!has_spare(511 << 20).await);
+}
+
+#[tokio::test]
+async fn package_guard_stays_until_a_part_changes_it_or_gets_other_inputs() {
+    const GUARD: &str = "$TMPDIR/.tmp-python/sitecustomize.py";
+    for host in Host::each_mode_as(is_root().then_some(NOBODY)) {
+        let run = async |input: &str, then: &str| {
+            let mut run = host.shell(&format!(
+                "stat -c '%.9Z' {GUARD} input; cksum <{GUARD}; {then}"
+            ));
+            host.mount(&mut run, "/", "input", input.as_bytes());
+            run.job
+                .env
+                .insert(UNSENT_VARIABLE.to_owned(), "modules gone".to_owned());
+            // A slow start is worth the wait for a coarse clock; see below.
+            let trees = Arc::clone(&run.trees);
+            run.trees = Arc::new(move |hash, files| {
+                std::thread::sleep(std::time::Duration::from_millis(10));
+                trees(hash, files)
+            });
+            let stdout = host.succeed(run).await.stdout;
+            let lines: Vec<_> = stdout.lines().map(str::to_owned).collect();
+            assert!(
+                lines[0] >= lines[1],
+                "the input is newer than the guard: {lines:?}"
+            );
+            lines
+        };
+
+        let first = run("a", "").await;
+        let second = run("a", &format!("echo pass >{GUARD}")).await;
+        let is_ext4 = rustix::fs::statfs(host.path("opt")).unwrap().f_type == 0xef53;
+        assert!(first == second || !is_ext4, "{first:?} {second:?}");
+        assert_eq!(run("a", "").await[2], first[2]);
+        assert_eq!(run("b", "").await[2], first[2]);
+        host.succeed(host.shell(&format!("test ! -e {GUARD}")))
+            .await;
     }
 }
 

@@ -13,6 +13,7 @@
 //! No process of a job is alive while this module runs. It visits parents before their children,
 //! and removes whatever has replaced a directory, so it never follows a job's link.
 
+mod package_guard;
 mod project;
 
 use std::cell::Cell;
@@ -232,7 +233,7 @@ impl Workspace {
         if name == WORK && self.project.is_some() {
             project::disable_access_times(&self.dir.work());
         }
-        self.add_fixed(name.into())
+        self.add_existing(name.into(), Kind::Fixed)
     }
 
     pub(crate) fn remove(self) -> io::Result<()> {
@@ -252,7 +253,7 @@ impl Workspace {
                 if self.entries.contains_key(path.as_os_str()) {
                     continue;
                 }
-                self.add_fixed(path.clone().into())?;
+                self.add_existing(path.clone().into(), Kind::Fixed)?;
                 pending.extend(child.file_type()?.is_dir().then_some(path));
             }
         }
@@ -288,6 +289,7 @@ impl Workspace {
             self.touch_untimed()?;
         }
 
+        self.remove_outdated_guard(launch)?;
         self.create_missing(launch, &mut sources)
             .map_err(|failure| {
                 // The disk may have no room for another copy. If another sandbox holds a copy of
@@ -301,6 +303,7 @@ impl Workspace {
                 }
             })?;
         self.restore_directory_times()?;
+        self.add_guard(launch)?;
 
         if let Some(stdin) = &launch.stdin {
             disk::check_room(launch, &self.dir.0, stdin.metadata()?.len())?;
@@ -601,13 +604,13 @@ impl Workspace {
         }
     }
 
-    fn add_fixed(&mut self, path: OsString) -> io::Result<()> {
+    fn add_existing(&mut self, path: OsString, kind: Kind) -> io::Result<()> {
         let state = Some(self.observe(&path)?);
         self.entries.insert(
             path,
             Entry {
                 state,
-                ..Entry::missing(Kind::Fixed)
+                ..Entry::missing(kind)
             },
         );
         Ok(())

@@ -16,6 +16,9 @@ use crate::linux::limits::disk::Usage;
 use crate::part_dir::remove_tree;
 use crate::protocol::{Footprint, Launch};
 
+/// Copying this many small inputs takes less time than building a sandbox.
+const FEW_ENTRIES: usize = 64;
+
 impl Workspace {
     /// Returns what the working directory takes on the disk, if it may serve another task.
     pub(crate) fn footprint(&self) -> Option<Footprint> {
@@ -61,7 +64,7 @@ impl Workspace {
     }
 
     /// Prepares the files of an ended task for the task of `launch`. Returns whether they suit it. If
-    /// not, remove the workspace.
+    /// not, remove the workspace. Otherwise call [`Self::check_inherited`] when that task starts.
     pub(crate) fn begin_task(&mut self, launch: &Launch) -> bool {
         self.project == launch.project && self.dir.0 == *launch.dir && self.inherit().is_ok()
     }
@@ -69,13 +72,27 @@ impl Workspace {
     fn inherit(&mut self) -> io::Result<()> {
         self.stage = Stage::Inherited;
         self.seen_as = self.dir.work();
-        // Check every file, because the host's owner or a cleaner may have changed some since.
-        self.undo_changes(None)?;
-        self.original_times.clear();
         for name in TASK_DIRS {
             self.create_fixed(name)?;
         }
         Ok(())
+    }
+
+    /// Removes the files of an earlier task that the host's owner or a cleaner has changed since.
+    /// Returns whether the workspace is usable. If not, remove it.
+    pub(crate) fn check_inherited(&mut self) -> bool {
+        if self.stage != Stage::Inherited {
+            return true;
+        }
+        let is_usable = self.undo_changes(None).is_ok();
+        self.original_times.clear();
+        is_usable
+    }
+
+    /// Returns whether a further part of this task would lose little if the task ended now, because
+    /// its inputs are either kept or small.
+    pub(crate) fn is_cheap_to_end(&self) -> bool {
+        self.project.is_some() || self.claim.is_none() && self.entries.len() <= FEW_ENTRIES
     }
 
     /// Gives the inputs without a modification time the current one, as a fresh copy has.
