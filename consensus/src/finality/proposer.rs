@@ -13,9 +13,8 @@ pub const FULL_BATCH_TXS: usize = 500;
 /// work, because even a small block costs every validator two fsyncs and an exchange of votes.
 pub const BATCH_DELAY_MS: u64 = 25;
 /// Maximum batching delay after a block becomes final, in ms. Clients often submit a new
-/// transaction as soon as their previous one is final. The delay ends early once seven new
-/// transactions have arrived for every eight of that block. Without it, such clients would split
-/// into two groups, each of which fills only every second block.
+/// transaction as soon as their previous one is final. The delay ends early once the number of
+/// pending transactions reaches half the size of that block.
 pub const RESUBMIT_WAIT_MS: u64 = 4;
 /// Interval between empty blocks on an idle chain, in ms. Empty blocks keep the block time
 /// advancing.
@@ -132,8 +131,6 @@ pub struct Proposer {
     rejected: bool,
     /// Number of transactions in the last proposal.
     last_size: usize,
-    /// Number of transactions that were waiting behind it before it became final.
-    queued: usize,
     last_final: Option<TimeMs>,
     /// Term and time of the last leadership transfer attempt.
     stepped_down: Option<(u64, TimeMs)>,
@@ -149,7 +146,6 @@ impl Proposer {
             in_flight: None,
             rejected: false,
             last_size: 0,
-            queued: 0,
             last_final: None,
             stepped_down: None,
         }
@@ -242,16 +238,11 @@ impl Proposer {
             (self.last_proposal, PROPOSAL_GAP_MS)
         } else if !is_pipeline_empty {
             (self.last_proposal, BATCH_DELAY_MS)
-        } else if view.waiting.saturating_sub(self.queued) < self.last_size.saturating_mul(7) / 8 {
+        } else if view.waiting.saturating_mul(2) < self.last_size {
             (self.last_final, RESUBMIT_WAIT_MS)
         } else {
             (self.last_proposal, PROPOSAL_GAP_MS)
         }
-    }
-
-    /// Records how many transactions are waiting while the last proposal is not final yet.
-    pub const fn on_queued(&mut self, waiting: usize) {
-        self.queued = waiting;
     }
 
     /// Records that a block became final on this node.
@@ -266,7 +257,6 @@ impl Proposer {
     /// stored. If Raft orders the block twice, the second copy is a no-op.
     pub fn proposed(&mut self, now: TimeMs, term: u64, height: Height, size: usize) {
         self.last_size = size;
-        self.queued = 0;
         self.last_proposal = Some(now);
         self.signed = Some((term, height));
         self.in_flight = self.signed;

@@ -226,21 +226,14 @@ fn batching_delay_applies_only_to_small_blocks() {
         proposer.decide(at.plus_ms(RESUBMIT_WAIT_MS), &first),
         Decision::Propose { .. }
     ));
-    // Of the block's 60 clients, it waits for 52. Those that were waiting already do not count.
-    for (queued, waiting, proposes) in [
-        (0, 51, false),
-        (0, 52, true),
-        (59, 110, false),
-        (59, 111, true),
-    ] {
-        proposer.on_queued(queued);
-        let decision = proposer.decide(at, &ProposerView { waiting, ..first });
-        assert_eq!(
-            matches!(decision, Decision::Propose { .. }),
-            proposes,
-            "{queued} {waiting}"
-        );
-    }
+    let half = ProposerView {
+        waiting: 30,
+        ..first
+    };
+    assert!(matches!(
+        proposer.decide(at, &half),
+        Decision::Propose { .. }
+    ));
 }
 
 #[test]

@@ -251,11 +251,9 @@ impl<F: SignFile> Validator<F> {
         // Decide whether to propose in two steps. First use the mempool size, which is cheap but
         // may include transactions in non-final blocks. Then use the actual candidates.
         let pooled = pool.lock().len();
-        let queued = pooled.saturating_sub(core.unfinal_transactions());
-        if core.tracker.unfinal() > 0 {
-            core.proposer.on_queued(queued);
-        }
-        let waiting = queued.max(pooled.min(1));
+        let waiting = pooled
+            .saturating_sub(core.unfinal_transactions())
+            .max(pooled.min(1));
         match core.decide(now, term, may_sign, waiting, timing) {
             Decision::Propose { .. } => {}
             Decision::Wait { until, .. } => return pause(until),
