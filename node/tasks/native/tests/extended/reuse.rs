@@ -146,9 +146,10 @@ async fn package_guard_stays_until_a_part_changes_it_or_gets_other_inputs() {
     for host in Host::each_mode_as(is_root().then_some(NOBODY)) {
         let run = async |input: &str, then: &str| {
             let mut run = host.shell(&format!(
-                "stat -c '%.9Z' {GUARD} input; cksum <{GUARD}; {then}"
+                "stat -c %.9Z {GUARD}; find . -mindepth 1 ! -name out | xargs stat -c %.9Z | sort | tail -n 1
+                 cksum <{GUARD}; {then}"
             ));
-            host.mount(&mut run, "/", "input", input.as_bytes());
+            host.mount(&mut run, "/", input, b"");
             run.job
                 .env
                 .insert(UNSENT_VARIABLE.to_owned(), "modules gone".to_owned());
@@ -172,7 +173,10 @@ async fn package_guard_stays_until_a_part_changes_it_or_gets_other_inputs() {
         let is_ext4 = rustix::fs::statfs(host.path("opt")).unwrap().f_type == 0xef53;
         assert!(first == second || !is_ext4, "{first:?} {second:?}");
         assert_eq!(run("a", "").await[2], first[2]);
-        assert_eq!(run("b", "").await[2], first[2]);
+        // Removing a part's file changes the directory of an input.
+        for _ in 0..2 {
+            assert_eq!(run("data/b", "touch data/new").await[2], first[2]);
+        }
         host.succeed(host.shell(&format!("test ! -e {GUARD}")))
             .await;
     }

@@ -2,30 +2,44 @@
 //! removing it is a large share of an empty part's cost.
 //!
 //! The guard treats everything that is newer than its own file as installed by the job. So that
-//! file is always created after the inputs.
+//! file must be newer than the inputs.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 
 use mesh30k_types::blob::BlobRef;
 
-use super::{Kind, Workspace};
+use super::{Kind, Workspace, changed_ns, is_in_work_dir};
 use crate::linux::packages::{self, GUARD, GUARD_DIR};
-use crate::part_dir::{SCRATCH, remove_tree};
+use crate::part_dir::{OUT, SCRATCH, remove_tree};
 use crate::protocol::Launch;
 
 impl Workspace {
-    /// Removes the guard if the part needs none, or if any entry must be created.
+    /// Removes the guard if the part needs none, or if it would be older than an input.
     pub(super) fn remove_outdated_guard(&mut self, launch: &Launch) -> io::Result<()> {
         let [dir, file] = guard_paths();
-        let is_complete = || self.entries.values().all(|entry| entry.state.is_some());
-        if !self.entries.contains_key(&dir) || packages::needs_guard(launch) && is_complete() {
+        if !self.entries.contains_key(&dir)
+            || packages::needs_guard(launch) && self.is_newest(&file)
+        {
             return Ok(());
         }
         self.entries.remove(&dir);
         self.entries.remove(&file);
         remove_tree(&self.dir.0.join(dir))
+    }
+
+    /// Returns whether all entries exist, and no input has changed after `file`. A reset changes each
+    /// directory from which it removes something.
+    fn is_newest(&self, file: &OsStr) -> bool {
+        let Some(own) = self.entries.get(file).and_then(|it| it.state.as_ref()) else {
+            return false;
+        };
+        self.entries.iter().all(|(path, entry)| {
+            let is_input = is_in_work_dir(path) && entry.kind != Kind::Fixed && path != OUT;
+            let state = entry.state.as_ref();
+            state.is_some_and(|it| !is_input || changed_ns(&it.stat) <= changed_ns(&own.stat))
+        })
     }
 
     pub(super) fn add_guard(&mut self, launch: &Launch) -> io::Result<()> {
